@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
 """Record whole nodes with strace, and start a node on every state that a crash may leave of their directories.
 
-Examples: scripts/crash_states.py --minutes 30              (all states, as far as the time goes)
-          scripts/crash_states.py --share 0.1 --seed 7      (a tenth of them, drawn)
-          scripts/crash_states.py --calls 1                 (instead: every disk call of every path fails in turn)
+    scripts/crash_states.py --minutes 60                      all states of one load, as far as the time goes
+    scripts/crash_states.py --seeds 1:20 --share 0.1          of 19 loads a tenth each, drawn
+    scripts/crash_states.py --paths put vote                  of some paths
+    scripts/crash_states.py --calls 1 --minutes 90            instead: every disk call of every path fails in turn
+
+Ends with 1 if a promise was broken.
 """
 
 from __future__ import annotations
@@ -12,74 +15,120 @@ import argparse
 import sys
 import tempfile
 import time
+from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
-from _environment import ROOT, run_inside
+from _environment import ROOT, run_inside, say
 
 
 def main() -> int:
-    arguments = _parser().parse_args()
+    parser = _parser()
+    arguments = parser.parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
+    from tests import ledger
+    from tests.crash import calls, trying
+
+    known = list(calls.PATHS if arguments.calls else trying.PATHS)
+    paths = arguments.paths or known
+    if unknown := sorted(set(paths) - set(known)):
+        parser.error(f"no such path: {', '.join(unknown)}; there are: {', '.join(known)}")
+    end = time.monotonic() + arguments.minutes * 60
     if arguments.calls:
-        return _fail_calls(arguments.calls, arguments.minutes * 60)
+        figures = _fail_calls(paths, arguments.calls, end)
+    else:
+        figures = _try_states(paths, arguments.seeds, arguments.share, end)
+    say(", ".join(f"{name}: {value}" for name, value in figures.items()))
+    if not figures["whole"]:
+        say(f"not all were tried within --minutes {arguments.minutes:g}")
+    if arguments.ledger:
+        ledger.append(f"scripts/crash_states.py {' '.join(sys.argv[1:])}", figures)
+    return 1 if figures["problems"] else 0
+
+
+def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) -> dict[str, object]:
     from tests.crash.recording import record
     from tests.crash.trying import try_states
 
-    started = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="sos-recorded-") as home:
-        nodes = Path(home) / "nodes"
-        nodes.mkdir()
-        operations = record(
-            "tests.crash.recorded", nodes, Path(home) / "calls", seed=arguments.seed
+    states: Counter[str] = Counter()
+    keys: set[bytes] = set()
+    problems = 0
+    for seed in seeds:
+        with tempfile.TemporaryDirectory(prefix="sos-recorded-") as home:
+            nodes = Path(home) / "nodes"
+            nodes.mkdir()
+            operations = record("tests.crash.recorded", nodes, Path(home) / "calls", seed=seed)
+        say(f"seed {seed}: {len(operations)} operations recorded")
+        tried = try_states(
+            operations, share=share, seconds=end - time.monotonic(), seed=seed, paths=paths
         )
-    print(
-        f"{len(operations)} operations recorded in {time.monotonic() - started:.0f} s", flush=True
-    )
-    tried = try_states(
-        operations, share=arguments.share, seconds=arguments.minutes * 60, seed=arguments.seed
-    )
-    pace = tried.count / max(tried.seconds, 0.001)
-    print(f"{tried.count} states in {tried.seconds:.0f} s ({pace:.0f}/s)")
-    for counts in (tried.states, tried.kinds):
-        print("  " + "  ".join(f"{name}={count}" for name, count in sorted(counts.items())))
-    for problem, where in tried.problems.items():
-        print(f"{len(where)} times: {problem}\n  first: {where[0]}")
-    return 1 if tried.problems else 0
+        for counts in (tried.states, tried.kinds):
+            say("  " + "  ".join(f"{name}={count}" for name, count in sorted(counts.items())))
+        for problem, where in tried.problems.items():
+            say(f"{len(where)} times: {problem}\n  first: {where[0]}")
+            problems += len(where)
+        states += tried.states
+        keys |= tried.keys
+        if not tried.is_whole:
+            break
+    return {
+        "seeds": f"{seeds.start}:{seed + 1}",
+        "states": states.total(),
+        "distinct": len(keys),
+        "of_recoveries": states["recovery"],
+        "whole": tried.is_whole,
+        "problems": problems,
+    }
 
 
-def _fail_calls(every: int, seconds: float) -> int:
-    """One run for each ``every``-th call of each path, for each way to fail."""
-    from tests.crash.calls import KINDS, PATHS, run_path, sample
+def _fail_calls(paths: Sequence[str], every: int, end: float) -> dict[str, object]:
+    """One run for each call of each path, for each way to fail."""
+    from tests.crash.calls import KINDS, run_path, sample
 
-    started, problems = time.monotonic(), 0
-    for path in PATHS:
+    runs = problems = 0
+    for path in paths:
+        calls = sample(path, every)
         for kind in KINDS:
-            runs = 0
-            for call in sample(path, kind, every):
-                if time.monotonic() - started > seconds:
-                    break
+            for call in calls:
+                if time.monotonic() > end:
+                    return {"runs": runs, "whole": False, "problems": problems}
                 runs += 1
                 try:
                     run_path(path, call, kind)
                 except AssertionError as problem:
                     problems += 1
-                    print(f"{path}, {kind} at call {call}: {str(problem)[:400]}")
-            print(f"{path} {kind}: {runs} runs", flush=True)
-    print(f"{problems} problems in {time.monotonic() - started:.0f} s")
-    return 1 if problems else 0
+                    say(f"{path}, {kind} at call {call}: {str(problem)[:400]}")
+            say(f"{path} {kind}: {len(calls)} runs")
+    return {"runs": runs, "whole": True, "problems": problems}
+
+
+def _seeds(text: str) -> range:
+    first, _, stop = text.partition(":")
+    if not (first.isdecimal() and (not stop or (stop.isdecimal() and int(stop) > int(first)))):
+        raise argparse.ArgumentTypeError("give one seed, or FIRST:STOP such as 1:5")
+    return range(int(first), int(stop or int(first) + 1))
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--share", type=float, default=1.0, help="of all states, drawn")
     parser.add_argument(
-        "--seed", type=int, default=1, help="of the load, and so of all states, and of the draw"
+        "--seeds", type=_seeds, default="1", help="FIRST:STOP, or one; each records another load"
     )
+    parser.add_argument("--paths", nargs="+", metavar="PATH", help="default: all")
     parser.add_argument(
         "--minutes", type=float, default=10.0, help="begin no state after this long"
     )
-    parser.add_argument("--calls", type=int, metavar="N", help="fail each N-th disk call instead")
+    parser.add_argument(
+        "--calls",
+        type=int,
+        metavar="N",
+        help="fail every disk call instead; of loops over the 256 directories of blobs each N-th turn",
+    )
+    parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     return parser
 
 

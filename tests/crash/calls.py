@@ -6,10 +6,11 @@ among the calls (``test_disk_faults.py`` has these).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sos.blob.layout import FAN_OUT
 from sos.catalog.model import AccessKeyId, Stored, StoredHeaders, WriteCondition
 from sos.gateway import UseCases
 from sos.service.requests import Found, PutRequest, Target
@@ -20,6 +21,7 @@ from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
 from tests.sim.nodes.schedule import listening
 
 KINDS: Final = ("kill", "power", "eio", "enospc")
+_NEVER: Final = 1 << 40
 _WHOLE_S: Final = 90.0
 _HEADERS: Final = StoredHeaders()
 _KEY: Final = AccessKeyId(ACCESS_KEY)
@@ -112,8 +114,8 @@ def _hand_over(run: Run) -> None:
     run.put("after", 100)
 
 
-def _return(run: Run) -> None:
-    """A node comes back and gets what it missed."""
+def _miss_a_blob(run: Run) -> None:
+    """It gets it when it is back."""
     run.machine.kill()
     run.put("owed", 20_000)
     run.cluster.world.run_for(3.0)
@@ -151,7 +153,7 @@ PATHS: Final = {
     "put_elsewhere": Path(nodes=3, node="n3", act=_put),
     "delete": Path(nodes=3, node="n1", act=_overwrite),
     "vote": Path(nodes=3, node="n1", act=_hand_over),
-    "return": Path(nodes=3, node="n2", act=_return),
+    "return": Path(nodes=3, node="n2", act=lambda run: None, prepare=_miss_a_blob),
     "multipart": Path(nodes=3, node="n1", act=_multipart),
     "segments": Path(nodes=3, node="n2", act=_segments),
     "install": Path(nodes=3, node="n3", act=lambda run: None, prepare=_fall_behind),
@@ -159,8 +161,8 @@ PATHS: Final = {
 }
 
 
-def run_path(name: str, call: int, kind: str) -> int:
-    """Run a path; its ``call``-th change of the node's disk fails as ``kind`` says. Returns: how many there were.
+def run_path(name: str, call: int, kind: str) -> list[str]:
+    """Run a path; its ``call``-th change of the node's disk fails as ``kind`` says. Returns: the file of each change.
 
     Raises: AssertionError (also a Violation): a promise was broken, or the cluster did not come back.
     """
@@ -173,28 +175,38 @@ def run_path(name: str, call: int, kind: str) -> int:
                 run.until(run.cluster.is_whole)
                 run.ask(lambda cases: cases.buckets.create(_KEY, BUCKET))
             path.prepare(run)
-            before = run.machine.disk.changes
-            _arm(run, call, kind)
+            changed = run.machine.disk.changed = []
+            has_struck = _arm(run, call, kind)
             run.cluster.keep_up(lambda: 0.2)
             if path.is_first_start:
                 run.cluster.start()
             path.act(run)
             run.until(run.cluster.is_whole)
-            count = run.machine.disk.changes - before
+            files = changed[:]
             run.check()
+            assert call == _NEVER or has_struck(), "the fault did not strike"
         finally:
             run.cluster.close()
-    return count
+    return files
 
 
-def _arm(run: Run, call: int, kind: str) -> None:
+def _arm(run: Run, call: int, kind: str) -> Callable[[], bool]:
+    """Returns: what tells whether the fault has struck."""
     machine = run.machine
     if kind in ("eio", "enospc"):
-        machine.io_errors.append(machine.disk.fail(ANY_CHANGE, call, kind))
-    else:
-        machine.crash_in, machine.crash_takes_power = call, kind == "power"
+        fault = machine.disk.fail(ANY_CHANGE, call, kind)
+        machine.io_errors.append(fault)
+        return lambda: fault.hits > 0
+    machine.crash_in, machine.crash_takes_power = call, kind == "power"
+    return lambda: run.cluster.world.counts["crash_inside"] > 0
 
 
-def sample(name: str, kind: str, every: int, first: int = 1) -> Iterator[int]:
-    """The calls of a path to try: each ``every``-th."""
-    yield from range(first, run_path(name, 1 << 40, kind) + 1, every)
+def sample(name: str, every: int) -> list[int]:
+    """The calls of a path to try: all, but of the loops over the 256 directories of blobs the ends and each ``every``-th turn."""
+    left_out = frozenset(FAN_OUT) - {*FAN_OUT[::every], FAN_OUT[-1]}
+    files = [file.rpartition("/")[2] for file in run_path(name, _NEVER, "kill")]
+    return [
+        at + 1
+        for at, file in enumerate(files)
+        if file not in left_out or files[at - 1] != FAN_OUT[FAN_OUT.index(file) - 1]
+    ]

@@ -8,13 +8,13 @@ than ext4 and xfs), and *random* parts.
 
 from __future__ import annotations
 
-import hashlib
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from sos.checksum import xxhash128
 from tests.crash.recording import Operation
 from tests.faults.simdisk import (
     DIRECTORY,
@@ -53,12 +53,26 @@ class Directory:
     _is_new: bool = False  # something changed since the states were told
     _old: bytes = b""  # of the last write that was synced: what a recycled block may show
 
+    @classmethod
+    def after(cls, state: State) -> Directory:
+        """As a machine finds it that was without power: all that is there is durable."""
+        directory = cls()
+        for path, content in state.files.items():
+            if content is not None:
+                file = directory.disk.create(path)
+                file.pwrite(content, 0)
+                file.fsync()
+            elif path != "/":
+                directory.disk.mkdir(path)
+        directory.disk.write_back()
+        return directory
+
     def replay(self, operation: Operation) -> None:
         """One more operation; its paths begin with a slash."""
         disk, path = self.disk, operation.path
         self._is_new |= operation.kind != "sync"
         match operation.kind:
-            case "create":
+            case "create" if not disk.exists(path):  # else it is older than the recording
                 disk.create(path)
             case "write":
                 inode = disk._file(path)
@@ -162,19 +176,20 @@ class Directory:
         """What is durable, with these changes of names and of files."""
         names = _names_after(self.disk.durable_names, renamed)
         files: dict[str, bytes | None] = {}
-        key = hashlib.blake2b(digest_size=16)
+        digests: list[bytes] = []
         for path in sorted(names):
             entry = names[path]
             if path != "/" and (path.rpartition("/")[0] or "/") not in names:
                 continue  # what lost its directory is lost too
             if isinstance(entry, str):
                 files[path] = None
-                key.update(path.encode() + b"/")
+                digests.append(b"/")
             else:
                 digest, content = self._settled(entry, kept.get(entry.number, ()))
                 files[path] = content
-                key.update(path.encode() + digest)
-        return State(kind=kind, key=key.digest(), files=files)
+                digests.append(digest)
+        key = xxhash128("\0".join(files).encode() + b"".join(digests))
+        return State(kind=kind, key=key, files=files)
 
     def _settled(self, inode: Inode, changes: Sequence[Change]) -> tuple[bytes, bytes]:
         """Digest and bytes of a file of which ``changes`` arrived."""
@@ -183,7 +198,8 @@ class Directory:
         content = bytearray(inode.durable)
         for change in changes:
             apply_change(content, change)
-        settled = hashlib.blake2b(content, digest_size=16).digest(), bytes(content)
+        arrived = bytes(content)
+        settled = xxhash128(arrived), arrived
         if not changes:
             self._digests[inode.number, b""] = settled
         return settled

@@ -11,7 +11,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal
 
@@ -88,6 +88,11 @@ class Operation:
     offset: int = 0  # of a write; the size of a resize
     data: bytes = b""
     is_synced: bool = False  # the file was opened with O_DSYNC or O_SYNC
+
+    def inside(self) -> Operation:
+        """As seen from within the first directory of its path, which is a node's."""
+        path, other = self.path.partition("/")[2], self.other.partition("/")[2]
+        return replace(self, path=f"/{path}", other=f"/{other}")
 
 
 def record(module: str, directory: Path, log: Path, *, seed: int = 1) -> list[Operation]:

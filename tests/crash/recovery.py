@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import sys
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -50,6 +50,15 @@ class Promises:
     committed: int = 0  # by anybody
     chains: dict[int, str] = field(default_factory=dict)  # index -> digest of the catalog there
     blobs: dict[str, int] = field(default_factory=dict)  # named by a command as being here -> bytes
+
+    def as_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Promises:
+        told = json.loads(text)
+        told["chains"] = {int(index): chain for index, chain in told["chains"].items()}
+        return cls(**told)
 
 
 class Broken(Exception):
@@ -201,9 +210,7 @@ def main() -> None:
     for line in sys.stdin:
         question = json.loads(line)
         if "promises" in question:
-            told = json.loads(Path(question["promises"]).read_text())
-            told["chains"] = {int(index): chain for index, chain in told["chains"].items()}
-            promises = Promises(**told)
+            promises = Promises.from_json(Path(question["promises"]).read_text())
         sys.stdout.write(json.dumps(_answer(question, promises)) + "\n")
         sys.stdout.flush()
 

@@ -9,10 +9,10 @@ from tests.crash.calls import KINDS, run_path, sample
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 71), ("multipart", 1)])
+@pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 5), ("multipart", 1)])
 def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) -> None:
     """P1 P19; scenarios 2 to 8, 15, 38, 40: the node comes back, and what it acknowledged is there."""
-    calls = list(sample(path, kind, every, first=1 if every == 1 else 7))
+    calls = sample(path, 128)[::every]
 
     assert len(calls) >= 8
     for call in calls:

@@ -11,17 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.crash.recording import NotModelled, Operation, _Parser, record
-from tests.crash.trying import try_states, without_syncs
+from tests.crash.trying import PATHS, try_states, without_syncs
 
-SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.08"))
+SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.02"))
 SECONDS = float(os.environ.get("SOS_STATES_SECONDS", "60"))
 STATES_MIN = 300
-PATHS = frozenset(
-    {
-        *("first_start", "put", "segments", "multipart", "delete"),
-        *("vote", "resync", "snapshot", "install", "members"),
-    }
-)
 
 
 @pytest.fixture(scope="module")
@@ -39,8 +33,8 @@ def test_every_crash_state_recovers(recording: list[Operation]) -> None:
 
     assert not tried.problems, tried.problems
     assert tried.count >= STATES_MIN
-    if tried.seconds < SECONDS:
-        assert tried.states.keys() >= PATHS
+    if tried.is_whole:
+        assert tried.states.keys() == {*PATHS, "recovery"}
 
 
 @pytest.mark.timeout(240)

@@ -2,29 +2,31 @@
 
 from __future__ import annotations
 
-import json
-import os
 import random
 import re
 import shutil
-import subprocess
-import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from dataclasses import asdict, dataclass, field, replace
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from sos.blob.layout import FAN_OUT
+from tests.crash.again import states_of_recovery
 from tests.crash.enumeration import Directory, State
 from tests.crash.recording import Operation
 from tests.crash.recovery import ANY_SIZE, Promises
+from tests.crash.stage import Stage, Worker
 from tests.progress import Progress
 
-_TWICE_SHARE: Final = 0.1
-_FAN_OUT: Final = frozenset(FAN_OUT)
+PATHS: Final = (
+    *("first_start", "put", "segments", "multipart", "delete"),
+    *("vote", "resync", "snapshot", "install", "members"),
+)
+_TWICE_SHARE: Final = 0.1  # of the states: a second start follows the first
+_AGAIN_SHARE: Final = 0.01  # of the states: the start itself crashes
+_AGAIN_BATCH: Final = 50  # starts in one recording: the program takes a second to load
 
 
 @dataclass(slots=True)
@@ -34,140 +36,24 @@ class Tried:
     states: Counter[str] = field(default_factory=Counter)  # by path
     kinds: Counter[str] = field(default_factory=Counter)
     problems: dict[str, list[str]] = field(default_factory=dict)  # what is wrong -> where
-    seconds: float = 0.0
+    keys: set[bytes] = field(
+        default_factory=set
+    )  # of the states: one may come under several promises
+    is_whole: bool = False  # the time was enough for all
 
     @property
     def count(self) -> int:
         return self.states.total()
 
 
-class Stage:
-    """One directory that becomes one state after the other; what recovery changed in it is put right."""
-
-    def __init__(self, root: Path) -> None:
-        self.root = root
-        root.mkdir()
-        self._files: dict[
-            str, tuple[bytes, tuple[int, int, int]]
-        ] = {}  # what was written, and how it looked
-        self._directories: set[str] = {"/"}
-
-    def become(self, state: State) -> None:
-        """Make the directory what ``state`` says."""
-        wanted = {path: content for path, content in state.files.items() if path != "/"}
-        for path, is_directory in self._found():
-            if path not in wanted or (wanted[path] is None) != is_directory:
-                self._remove(path, is_directory)
-        for path, content in wanted.items():
-            if content is None:
-                if path not in self._directories:
-                    os.mkdir(f"{self.root}{path}", 0o700)
-                    self._directories.add(path)
-            elif not self._is(path, content):
-                self._write(path, content)
-
-    def _found(self) -> list[tuple[str, bool]]:
-        """All names that may not belong here, the deepest first. A start changes nothing among the blobs themselves."""
-        found = [(path, False) for path in self._files]
-        self._directories = {"/"}
-        queue = [""]
-        while queue:
-            directory = queue.pop()
-            for entry in os.scandir(f"{self.root}{directory}"):
-                path = f"{directory}/{entry.name}"
-                is_directory = entry.is_dir(follow_symlinks=False)
-                if is_directory:
-                    self._directories.add(path)
-                    if entry.name not in _FAN_OUT:
-                        queue.append(path)
-                if is_directory or path not in self._files:
-                    found.append((path, is_directory))
-        found.sort(key=lambda one: one[0].count("/"), reverse=True)
-        return found
-
-    def _remove(self, path: str, is_directory: bool) -> None:
-        full = f"{self.root}{path}"
-        if is_directory:
-            self._directories.discard(path)
-            shutil.rmtree(full, ignore_errors=True)
-        else:
-            self._files.pop(path, None)
-            if os.path.lexists(full):
-                os.unlink(full)
-
-    def _is(self, path: str, content: bytes) -> bool:
-        known = self._files.get(path)
-        return (
-            known is not None
-            and known[1] == _look(f"{self.root}{path}")
-            and (known[0] is content or known[0] == content)
-        )
-
-    def _write(self, path: str, content: bytes) -> None:
-        full = f"{self.root}{path}"
-        with open(full, "wb") as file:
-            file.write(content)
-        self._files[path] = (content, _look(full))
-
-
-def _look(path: str) -> tuple[int, int, int]:
-    """How a file looks that nobody touched."""
-    try:
-        found = os.stat(path)
-    except FileNotFoundError:
-        return (0, 0, 0)
-    return found.st_ino, found.st_mtime_ns, found.st_size
-
-
-class Worker:
-    """A process that recovers directories; another one when it dies."""
-
-    def __init__(self, home: Path) -> None:
-        self._file = home / "promises"
-        self._promises: Promises | None = None
-        self._start()
-
-    def _start(self) -> None:
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.crash.recovery"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        self._told: Promises | None = None
-
-    def recover(self, directory: Path, promises: Promises, *, twice: bool) -> str:
-        """What is wrong after a start on ``directory``; empty if nothing is."""
-        question = {"directory": str(directory), "twice": twice}
-        if promises is not self._told:
-            self._file.write_text(json.dumps(asdict(promises)))
-            self._told = promises
-            question["promises"] = str(self._file)
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(json.dumps(question) + "\n")
-        self._process.stdin.flush()
-        line = self._process.stdout.readline()
-        if line:
-            return str(json.loads(line))
-        code = self._process.wait(10)
-        self.close()
-        self._start()
-        return f"the process ended with {code}"
-
-    def close(self) -> None:
-        with self._process:
-            assert self._process.stdin is not None
-            self._process.stdin.close()
-
-
 class Enumeration:
     """States of a recording in their order, each with what its node had promised by then."""
 
     def __init__(
-        self, operations: Iterable[Operation], *, share: float = 1.0, seed: int = 1
+        self, operations: Iterable[Operation], *, share: float, seed: int, paths: Collection[str]
     ) -> None:
-        """``share`` of all states, drawn."""
+        """``share`` of all states of ``paths``, drawn."""
+        self._paths = paths
         self._share = share
         self._operations = operations
         self._rng = random.Random(seed)
@@ -178,13 +64,13 @@ class Enumeration:
 
     def __iter__(self) -> Iterator[tuple[str, State, Promises]]:
         """(path, state, promises); equal states under equal promises come once."""
-        seen: set[tuple[bytes, int]] = set()
+        seen: dict[tuple[bytes, int], Promises] = {}  # kept, or later ones would get their ids
         for operation in self._operations:
             for node, state in self._next(operation):
                 promises = self._promises[node]
                 key = (state.key, id(promises))
                 if key not in seen:
-                    seen.add(key)
+                    seen[key] = promises
                     yield self.path, state, promises
 
     def _next(self, operation: Operation) -> Iterator[tuple[str, State]]:
@@ -203,8 +89,7 @@ class Enumeration:
         is_watched = node in self._watched
         if is_watched and operation.kind == "sync":
             yield from self._drawn(node)
-        other = operation.other.partition("/")[2]
-        directory.replay(replace(operation, path=f"/{rest}", other=f"/{other}"))
+        directory.replay(operation.inside())
         if is_watched and operation.kind != "sync" and self._rng.random() < self._share:
             yield node, directory.as_it_is()
 
@@ -217,7 +102,7 @@ class Enumeration:
         """A promise; from now on every state has to keep it."""
         match words:
             case ["path", path, *nodes]:
-                self.path, self._watched = path, frozenset(nodes)
+                self.path, self._watched = path, frozenset(nodes if path in self._paths else ())
                 for directory in self._directories.values():
                     directory.disk.write_back()
             case ["wiped", node]:
@@ -273,29 +158,46 @@ def try_states(
     share: float = 1.0,
     seconds: float = 1e9,
     seed: int = 1,
+    paths: Collection[str] = PATHS,
     stops_at_problem: bool = False,
 ) -> Tried:
-    """Recover a ``share`` of all states, for at most ``seconds``."""
+    """Recover a ``share`` of all states of ``paths``, and all states of some of these recoveries, for at most ``seconds``."""
     tried, rng, started = Tried(), random.Random(seed), time.monotonic()
     base = "/dev/shm" if Path("/dev/shm").is_dir() else None
     home = Path(tempfile.mkdtemp(prefix="sos-states-", dir=base))
     worker, stage = Worker(home), Stage(home / "state")
     progress = Progress()
+    again: list[tuple[State, Promises]] = []
+
+    def recoveries(*, at_least: int) -> Iterator[tuple[str, State, Promises]]:
+        if len(again) >= at_least:
+            yield from (("recovery", *one) for one in states_of_recovery(again, home, rng))
+            again.clear()
+
+    def states() -> Iterator[tuple[str, State, Promises]]:
+        for one in Enumeration(operations, share=share, seed=seed, paths=paths):
+            yield one
+            yield from recoveries(at_least=_AGAIN_BATCH)
+        yield from recoveries(at_least=1)
+        tried.is_whole = True
+
     try:
-        for path, state, promises in Enumeration(operations, share=share, seed=seed):
+        for path, state, promises in states():
             if time.monotonic() - started > seconds or (stops_at_problem and tried.problems):
                 break
             stage.become(state)
             problem = worker.recover(stage.root, promises, twice=rng.random() < _TWICE_SHARE)
             tried.states[path] += 1
             tried.kinds[state.kind] += 1
+            tried.keys.add(state.key)
             if problem:
                 tried.problems.setdefault(problem.replace(str(stage.root), "DIR"), []).append(
                     f"{path}, {state.kind}, state {tried.count}"
                 )
+            elif path != "recovery" and rng.random() < _AGAIN_SHARE:
+                again.append((state, replace(promises)))  # what is committed now, not later
             progress.tell(lambda: f"{tried.count} states, {len(tried.problems)} problems")
     finally:
         worker.close()
         shutil.rmtree(home)
-    tried.seconds = time.monotonic() - started
     return tried

@@ -263,7 +263,7 @@ class SimDisk:
         self.locked: set[str] = set()
         self.calls: Counter[str] = Counter()
         self.planned: list[PlannedFault] = []
-        self.changes = 0  # calls that change something, failed ones too
+        self.changed: list[str] | None = None  # if a list: the path of each change, failed ones too
         self.is_full = False  # no new names and blocks; what a file has already can be written
         self.ignore_syncs = False  # what eatmydata does: durability tests must then fail
         self.stale_cache = False
@@ -471,7 +471,8 @@ class SimDisk:
         """Count the call. Raises: what is planned for it; a short write is told to the caller."""
         self.calls[operation] += 1
         is_change = operation not in _READING
-        self.changes += is_change
+        if is_change and self.changed is not None:
+            self.changed.append(path)
         if self.is_full and operation in {"create", "mkdir"}:
             raise DiskFull(errno.ENOSPC, "simulated", path)
         for fault in self.planned:
