@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Any, Final, cast
 
 from sos.catalog.answers import Rejection, Result
@@ -26,6 +27,7 @@ from sos.link.protocol import (
     encode_frame,
 )
 from sos.link.waiting import Operations, Rounds
+from sos.sockets import adopt
 
 _RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connect costs 50 us
 _SWEEP_S: Final = 0.05  # deadlines are seconds: one timer for all is cheaper than one each
@@ -212,17 +214,10 @@ class CoreLink:
     # --- connection -------------------------------------------------------------------------------
     async def _run(self) -> None:
         while True:
-            try:
-                connection = self._address.connect()
-            except OSError:
-                await asyncio.sleep(_RECONNECT_S)
-                continue
             lost: asyncio.Future[None] = self._loop.create_future()
-            await self._loop.create_connection(
-                lambda lost=lost: _ClientProtocol(self, lost),  # type: ignore[misc]
-                sock=connection,
-            )
-            await lost
+            with suppress(OSError):  # no core listens now
+                await adopt(self._address.connect(), _ClientProtocol(self, lost))
+                await lost
             await asyncio.sleep(_RECONNECT_S)
 
     def connected(self, transport: asyncio.Transport) -> None:

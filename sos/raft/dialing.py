@@ -18,6 +18,7 @@ from sos.clock import IdSource
 from sos.config import parse_address
 from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.raft.connection import Connection, Ended
+from sos.sockets import adopt
 
 _DELAY_S_MIN: Final = 0.05
 _DELAY_S_MAX: Final = 1.0
@@ -110,7 +111,7 @@ class Dialer:
             return Ended(f"not reachable: {_reason(error)}")
         connection = self._new_connection(self.name)
         try:
-            await loop.create_connection(lambda: connection, sock=sock)
+            await adopt(sock, connection)
         except OSError as error:
             sock.close()
             connection.close(Ended(f"not reachable: {_reason(error)}"))

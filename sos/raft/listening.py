@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.raft.connection import Connection, Ended
+from sos.sockets import adopt
 from sos.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
@@ -67,10 +68,9 @@ class Listener:
             task.add_done_callback(self._adopted)
 
     async def _adopt(self, sock: socket.socket) -> None:
-        loop = asyncio.get_running_loop()
         connection = self._new_connection()
         try:
-            await loop.connect_accepted_socket(lambda: connection, sock)
+            await adopt(sock, connection)
         except OSError as error:
             sock.close()
             connection.close(Ended(f"connection lost: {error}"))

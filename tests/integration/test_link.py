@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
+import uvloop
 
 from sos.catalog.answers import Done, Rejection
 from sos.catalog.codec import encode_result
@@ -33,8 +35,7 @@ class ScriptedCore(asyncio.Protocol):
         self.buffer = FrameBuffer()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self.transport = transport
+        self.transport = cast(asyncio.Transport, transport)
         self.core.current = self
 
     def data_received(self, data: bytes) -> None:
@@ -309,3 +310,32 @@ def test_each_report_of_holders_gets_its_own_answer(tmp_path: Path) -> None:
             await calls[1]
 
     _run(tmp_path, test)
+
+
+def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None:
+    """Scenario 94; P17: on uvloop, where the first socket closed the descriptor of the second."""
+
+    class HangsUpOnce(LinkAddress):
+        has_hung_up = False
+
+        def connect(self) -> socket.socket:
+            if self.has_hung_up:
+                return super().connect()
+            self.has_hung_up = True
+            near, far = socket.socketpair()
+            far.close()
+            return near
+
+    async def scenario() -> None:
+        script = Script(tmp_path)
+        await script.start()
+        address = HangsUpOnce(str(tmp_path))
+        link = CoreLink(address=address, gateway=0, token="t", clock=SystemClock(), ids=SystemIds())
+        link.start()
+        try:
+            assert (await asyncio.wait_for(link.wait_formed(), 5)).applied_index == 41
+        finally:
+            await link.close()
+            script.close()
+
+    uvloop.run(scenario())

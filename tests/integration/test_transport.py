@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 import os
 import resource
+import select
 import socket
+import struct
 from collections.abc import Callable, Coroutine, Iterator
 from random import Random
+from typing import Any
 
 import pytest
 import uvloop
 
 from sos.clock import ManualClock
 from sos.errors import FatalStop
+from sos.raft import dialing
 from sos.raft.boots import PeerBoots
 from sos.raft.epochs import next_epoch
 from sos.raft.handshake import Refusal, RefusalCode
@@ -667,3 +671,31 @@ def test_the_key_is_not_in_any_repr() -> None:
     node = make_node("n1")
     assert KEY.decode() not in repr(vars(node.transport)["identity"])
     node.listener.close()
+
+
+def test_a_peer_that_resets_before_the_hello_closes_nobodys_file(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: a descriptor that is closed twice is another file's the second time, and may be the journal's."""
+    connect = dialing._connect
+
+    async def scenario(peer: socket.socket) -> None:
+        dialed: list[socket.socket] = []
+
+        async def connect_and_be_reset(*where: Any) -> socket.socket:
+            dialed.append(await connect(*where))
+            with peer.accept()[0] as accepted:
+                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            select.select(dialed[-1:], [], [], 5.0)
+            return dialed[-1]
+
+        monkeypatch.setattr(dialing, "_connect", connect_and_be_reset)
+        one = make_node("n1")
+        await start_all(one)
+        one.transport.set_peers({"n2": address_of(peer)})
+        await until(lambda: len(dialed) > 1, "it dials again")
+        await one.close()
+        assert dialed[0].fileno() == -1, "the socket will close a number that is free again"
+
+    with listening_socket() as peer:
+        run(scenario(peer))

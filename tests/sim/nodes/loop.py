@@ -277,16 +277,10 @@ class SimLoop(asyncio.AbstractEventLoop):
     async def create_connection(  # type: ignore[override]
         self,
         protocol_factory: Callable[[], asyncio.BaseProtocol],
-        host: str | None = None,
-        port: int | None = None,
-        *,
-        sock: Any = None,
+        host: str,
+        port: int,
     ) -> tuple[Transport, asyncio.BaseProtocol]:
-        if sock is None:
-            assert host is not None
-            end = await self.streams.connect(self, f"{host}:{port}")
-        else:
-            end = self.streams.taken(sock)
+        end = await self.streams.connect(self, f"{host}:{port}")
         return await self._attached(end, protocol_factory())
 
     async def _attached(
