@@ -28,13 +28,14 @@ _PIECE_BYTES: Final = (
     64 * KIB
 )  # copied and queued; also what a client without a share may leave unread
 _PIECE_BYTES_MIN: Final = 2 * KIB
-_UNREAD_BYTES_MAX: Final = 8 * MIB  # by all clients without a share ...
+_UNREAD_BYTES_MAX: Final = 4 * MIB  # by all clients without a share ...
 _UNREAD_PIECES: Final = (
-    128  # ... who get pieces of what is left: many small ones beside a few large ones
+    64  # ... who get pieces of what is left: many small ones beside a few large ones
 )
 _UNSENT_PIECES: Final = (
     8  # what the kernel may take of such a client's answer beyond what it has room for
 )
+_UNSENT_FIRST_BYTES: Final = 256 * KIB  # the same of the first block at full speed
 _TURNS: Final = 4  # at a time; each holds two blocks, beside the budget
 _TURN_S_MAX: Final = 0.05  # after it others have their turn, if any wait
 
@@ -62,7 +63,7 @@ class AnswerSender:
                     connection.limit_unsent(0)
             self._left_bytes -= share
             try:
-                await _send_at_full_speed(stream, connection)
+                await _send_at_full_speed(stream, connection, is_long=size_bytes > _SHARE_BYTES)
             finally:
                 self._left_bytes += share
         finally:
@@ -139,11 +140,18 @@ class AnswerSender:
         return sent, True
 
 
-async def _send_at_full_speed(stream: ByteStream, connection: Connection) -> None:
+async def _send_at_full_speed(stream: ByteStream, connection: Connection, *, is_long: bool) -> None:
     connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
+    # The kernel takes megabytes for a client that reads nothing, and further blocks would be read ahead for it.
+    is_on_trial = is_long
+    if is_on_trial:
+        connection.limit_unsent(_UNSENT_FIRST_BYTES)
     async for view in stream:
         connection.write(view)
         await connection.drain()
+        if is_on_trial:
+            is_on_trial = False
+            connection.limit_unsent(0)
     # The share is given back when the client has the rest, and not while it waits in the queue.
     connection.limit_queue(_PIECE_BYTES)
     await connection.drain()
