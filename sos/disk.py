@@ -262,7 +262,10 @@ class SystemDisk(SystemLooks):
             raise _told_apart(error, new) from error
 
     def unlink(self, path: str) -> None:
-        os.unlink(path)
+        try:
+            os.unlink(path)
+        except OSError as error:  # where blocks are copied on write, it needs one
+            raise _told_apart(error, path) from error
 
     def mkdir(self, path: str) -> None:
         try:
@@ -338,12 +341,15 @@ def is_no_space(error: BaseException | None) -> bool:
     return isinstance(error, OSError) and error.errno in _NO_SPACE
 
 
-def no_space(path: str) -> StartRefused:
-    """The refusal of a start on a full disk."""
-    return StartRefused(
-        f"--data {path}: no space is left on its disk; free some, then start again: nothing is lost",
-        exit_code=EXIT_DISK,
-    )
+def start_refusal(path: str, error: OSError) -> StartRefused | None:
+    """The refusal of a start in ``path`` if its disk is to blame for ``error``: it is full, or fails."""
+    if is_no_space(error):
+        told = "no space is left on its disk; free some, then start again: nothing is lost"
+    elif error.errno == errno.EIO:
+        told = "its disk fails with I/O errors (see `dmesg`); mend or replace it, then start again"
+    else:
+        return None
+    return StartRefused(f"--data {path}: {told}", exit_code=EXIT_DISK)
 
 
 def lock_is_held(path: str) -> StartRefused:

@@ -25,6 +25,7 @@ from typing import Final
 
 from sos.child import child_command
 from sos.config import Address, Config
+from sos.disk import start_refusal
 from sos.errors import (
     DAMAGE_NOTE_NAME,
     EXIT_DAMAGE,
@@ -126,7 +127,8 @@ def prepare_directory(path: str) -> bool:
     try:
         os.makedirs(path, mode=0o700, exist_ok=True)
     except OSError as error:
-        raise StartRefused(f"--data {path}: cannot be made: {error.strerror}") from error
+        unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}")
+        raise start_refusal(path, error) or unusable from error
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartRefused(
             f"--data {path}: its file system is read-only: Linux mounts it so after an error of its disk (see `dmesg`)"

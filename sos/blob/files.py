@@ -32,7 +32,7 @@ from sos.blob.sink import BlobSink, Spool, StoredBlob, write_error
 from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
-from sos.disk import Disk, Lock, SystemDisk
+from sos.disk import Disk, Lock, SystemDisk, is_no_space
 from sos.errors import Corruption, DiskFull, FatalStop, StartRefused
 from sos.failpoints import hit
 from sos.limits import BLOB_RESERVE_BYTES
@@ -241,22 +241,31 @@ class BlobFiles:
         return await self._slow.submit(self._drop, blob_id)
 
     def _drop(self, blob_id: BlobId) -> bool:
-        aside = f"{self._spool.temporary_directory}/{self._new_name()}"
+        path = blob_path(self._directory, blob_id)
+        # By its id: the next attempt finds what this one could not unlink.
+        aside = f"{self._spool.temporary_directory}/dropped-{blob_id.hex()}"
         with self._pins.unpinned(blob_id) as unpinned:
             if not unpinned:
                 return False
             hit("gc.before_unlink")
             try:
-                self._disk.rename(blob_path(self._directory, blob_id), aside)
-            except FileNotFoundError:
-                return True
+                self._disk.rename(path, aside)
             except OSError as error:
-                raise write_error(error, aside) from error
-        try:
-            self._disk.unlink(aside)  # slow for a large file, so outside the lock
-        except OSError as error:
-            raise write_error(error, aside) from error
+                if is_no_space(error):  # not even for a name, and only this gives some back
+                    self._unlink(path)
+                elif not isinstance(error, FileNotFoundError):
+                    raise write_error(error, aside) from error
+        if self._disk.exists(aside):
+            self._unlink(aside)  # slow for a large file, so outside the lock
         return True
+
+    def _unlink(self, path: str) -> None:
+        try:
+            self._disk.unlink(path)
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise write_error(error, path) from error
 
     async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
         """Those of ``blob_ids`` that are here, kept from ``drop`` for 30 s; renew every 5 s."""

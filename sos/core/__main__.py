@@ -19,7 +19,7 @@ from sos.core.process import CoreProcess
 from sos.core.recovery import recall
 from sos.core.returning import note_damage, without_advice
 from sos.core.sync_times import SyncTimes, TimedDisk
-from sos.disk import SystemDisk, is_no_space, no_space
+from sos.disk import SystemDisk, start_refusal
 from sos.errors import (
     EXIT_DAMAGE,
     LOST_DIRECTORY_ADVICE,
@@ -66,9 +66,9 @@ def main() -> int:
         sys.stderr.write(f"sos: {error}{advice}\n")
         return error.exit_code
     except OSError as error:
-        if not is_no_space(error):
+        refused = start_refusal(config.node.data, error)
+        if refused is None:
             raise
-        refused = no_space(config.node.data)
         sys.stderr.write(f"sos: {refused}\n")
         return refused.exit_code
     except FatalStop as error:

@@ -15,7 +15,7 @@ from typing import Final
 
 from sos import failpoints
 from sos.clock import IdSource
-from sos.disk import Disk, Lock
+from sos.disk import Disk, Lock, start_refusal
 from sos.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -407,7 +407,8 @@ def lock_directory(disk: Disk, path: str) -> Lock:
     try:
         return disk.lock(os.path.join(path, LOCK_NAME))
     except OSError as error:
-        raise StartRefused(f"data directory {path} cannot be used: {error.strerror}") from error
+        unusable = StartRefused(f"data directory {path} cannot be used: {error.strerror}")
+        raise start_refusal(path, error) or unusable from error
 
 
 def lock_stopped(disk: Disk, path: str) -> Lock:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.model import BlobId
-from sos.errors import Unavailable
+from sos.errors import DiskFull, Unavailable
 from sos.telemetry import log
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class Upkeep:
                 await self.forget_begun()
                 await self._remove_unread()
                 await self.tidy_quarantine()
-            except Unavailable as error:
+            except (Unavailable, DiskFull) as error:
                 log.warning("upkeep.paused", why=str(error))
             except OSError as error:  # garbage stays; what is named is not touched here
                 log.error("upkeep.failed", why=str(error))
@@ -90,14 +90,16 @@ class Upkeep:
             self._seen.extend((now, blob) for blob in page)
             if page:
                 self._read_to = page[-1]
-        pinned: list[tuple[float, ForgottenBlob]] = []
-        while self._seen and now - self._seen[0][0] >= self._unlink_delay_s:
-            entry = self._seen.popleft()
-            if await self._files.drop(entry[1].blob):
+        for _ in range(len(self._seen)):
+            seen_s, forgotten = self._seen[0]
+            if now - seen_s < self._unlink_delay_s:
+                break
+            # What a reader pins, or what fails, has another turn after another delay: the sweep comes hours later.
+            self._seen.popleft()
+            self._seen.append((now, forgotten))
+            if await self._files.drop(forgotten.blob):
+                self._seen.pop()
                 self.unlinked += 1
-            else:
-                pinned.append((now, entry[1]))  # by a reader: after another delay
-        self._seen.extend(pinned)
 
     async def forget_begun(self) -> None:
         """Free the room of copies that nobody goes on with: their blob is gone, or others hold enough of it."""

@@ -47,6 +47,12 @@ class Run:
         self.stored: dict[str, str] = {}  # key -> ETag of what was acknowledged, "" for a delete
         self._number = 0
 
+    def begin(self) -> None:
+        """All nodes serve, and there is a bucket."""
+        self.cluster.start()
+        self.until(self.cluster.is_whole)
+        self.ask(lambda cases: cases.buckets.create(_KEY, BUCKET))
+
     def until(self, condition: Callable[[], bool]) -> None:
         """Raises: AssertionError with how everybody stands, or the first broken promise."""
         reached = self.cluster.world.wait_for(condition, _WHOLE_S, step_s=0.05)
@@ -171,9 +177,7 @@ def run_path(name: str, call: int, kind: str) -> list[str]:
     with listening(run.cluster):
         try:
             if not path.is_first_start:
-                run.cluster.start()
-                run.until(run.cluster.is_whole)
-                run.ask(lambda cases: cases.buckets.create(_KEY, BUCKET))
+                run.begin()
             path.prepare(run)
             changed = run.machine.disk.changed = []
             has_struck = _arm(run, call, kind)

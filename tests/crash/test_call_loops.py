@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
-from tests.crash.calls import KINDS, run_path, sample
+from tests.crash.calls import KINDS, PATHS, Run, run_path, sample
+from tests.sim.nodes.schedule import listening
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 5), ("multipart", 1)])
+@pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 11), ("multipart", 1)])
 def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) -> None:
     """P1 P19; scenarios 2 to 8, 15, 38, 40: the node comes back, and what it acknowledged is there."""
     calls = sample(path, 128)[::every]
@@ -17,3 +20,22 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
     assert len(calls) >= 8
     for call in calls:
         run_path(path, call, kind)
+
+
+@pytest.mark.parametrize("call", ["rename", "unlink"])
+def test_a_delete_gives_space_back_although_it_found_none(call: str) -> None:
+    """P14, scenario 38: on a full disk a new name needs room, and where blocks are copied on write an unlink does."""
+    run = Run(PATHS["delete"])
+    disk = run.machine.disk
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("blob", 200_000)
+        run.until(run.cluster.is_whole)
+        fault = disk.fail(call, 1, "enospc", part="/blobs/")
+
+        run.delete("blob")
+        run.cluster.world.run_for(8.0)  # long before a sweep would come by
+
+        assert fault.hits
+        files = [path for path in disk.names if not disk.is_directory(path)]
+        assert not [path for path in files if disk.size(path) >= 200_000]

@@ -218,3 +218,25 @@ def test_a_leader_whose_sync_hangs_is_replaced_and_steps_down(cluster: Cluster) 
 
         until(has_stepped_down, "the old leader follows", 20.0)
     check_all(cluster, {"hangs": SMALL, "went-on": SMALL})
+
+
+@pytest.mark.parametrize(
+    ("name", "error"), [("", "ENOSPC"), ("lock", "ENOSPC"), ("lock", "EIO"), ("journal", "EIO")]
+)
+def test_a_disk_that_fails_at_the_first_start_is_no_wrong_flag(
+    tmp_path: Path, name: str, error: str
+) -> None:
+    """Scenarios 15, 39; P19, P21: one line and the exit code of a disk, whichever name could not be made."""
+    with Cluster(tmp_path, count=1) as alone:
+        (node,) = alone.nodes
+        calls = "?mkdir,mkdirat,openat"
+        node.prefix = (
+            *("strace", "-f", "--seccomp-bpf", "-o", os.devnull, "-P", str(node.data / name)),
+            *("-e", f"trace={calls}", "-e", f"inject={calls}:error={error}"),
+        )
+
+        alone.start_node(node)
+
+        assert node.process is not None
+        assert node.process.wait(timeout=40) == EXIT_DISK, node.log_tail()
+        assert "Traceback" not in node.log_path.read_text()

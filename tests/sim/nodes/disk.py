@@ -73,8 +73,11 @@ class ProcessDisk:
         self.changed()
 
     def mkdir(self, path: str) -> None:
-        self.alive().mkdir(path)
-        self.changed()
+        disk = self.alive()
+        try:
+            disk.mkdir(path)
+        finally:  # also if it was there: the disk counts that call, too
+            self.changed()
 
     def rmdir(self, path: str) -> None:
         self.alive().rmdir(path)
@@ -100,8 +103,11 @@ class ProcessDisk:
         return self.alive().size(path)
 
     def lock(self, path: str) -> SimLock:
+        is_new = not self.exists(path)
         lock = self.alive().lock(path)
         self.locks.append(lock)
+        if is_new:
+            self.changed()
         return lock
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, cast
 from sos.catalog.store import verify_snapshot
 from sos.core import start
 from sos.core.process import CoreProcess
-from sos.disk import is_no_space, no_space
+from sos.disk import start_refusal
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
@@ -110,9 +110,10 @@ class SimCore(CoreProcess):
         except (StartRefused, FatalStop, MadeByNewer) as error:
             self.stop_now(error)
         except OSError as error:
-            if not is_no_space(error):
+            refused = start_refusal(config.node.data, error)
+            if refused is None:
                 raise
-            self.stop_now(no_space(config.node.data))
+            self.stop_now(refused)
 
     def _watch_sends(self) -> None:
         send = self._transport.send
