@@ -30,6 +30,7 @@ from sos.catalog.records import CHECKSUM_BYTES, State
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey
 from sos.catalog.upload_writer import UploadWriter
+from sos.failpoints import hit
 from sos.levels import UNKNOWN, check_level
 from sos.packing import PackingError
 
@@ -125,6 +126,7 @@ class Batch(UploadWriter):
         decision = decide(self, command, Position(index=index, ordinal=ordinal))
         for write in decision.writes:
             self.perform(write)
+            hit("apply.in_command")
         return decision.result
 
     def _raise_level(self, level: int, index: int) -> None:

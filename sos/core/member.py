@@ -209,7 +209,12 @@ class Member:
             told_leader=self.peers.teller,
         )
         self._list = self.raft.members  # as it was last followed
-        self._rounds = Rounds(self, clock=clock, floor_age_s=config.test.orphan_age_s)
+        self._rounds = Rounds(
+            self,
+            clock=clock,
+            floor_age_s=config.test.orphan_age_s,
+            stopped_reader_s=config.test.stopped_reader_s,
+        )
         inbox = Inbox(
             raft=self.raft,
             proposer=self.proposer,

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 class Rounds:
     """Of one member; its timers call."""
 
-    def __init__(self, member: Member, *, clock: Clock, floor_age_s: float) -> None:
+    def __init__(
+        self, member: Member, *, clock: Clock, floor_age_s: float, stopped_reader_s: float
+    ) -> None:
         self._member = member
         self._clock = clock
         self._hand_over = HandOver(clock)
@@ -39,7 +41,7 @@ class Rounds:
         self._loop = asyncio.get_running_loop()
         self._digests: dict[int, bytes] = {}
         self._differs_at: int | None = None
-        self._stopped = StoppedReaders(os.getppid())
+        self._stopped = StoppedReaders(os.getppid(), looks_max=round(stopped_reader_s))
 
     def stepped_down(self) -> None:
         """This node leads no longer."""

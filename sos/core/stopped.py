@@ -13,16 +13,17 @@ from typing import Final
 
 from sos.telemetry import log
 
-# Looks in a row, one a second. Not a time: a node that was stopped as a whole wakes up after minutes, and its core first.
-_LOOKS_MAX: Final = 30
 _STOPPED: Final = "T"
 
 
 class StoppedReaders:
     """Called once a second with the processes that hold a view."""
 
-    def __init__(self, parent: int, looks_max: int = _LOOKS_MAX) -> None:
-        """``parent``: the node's supervisor. The reader table may hold a number that a stranger has by now."""
+    def __init__(self, parent: int, looks_max: int) -> None:
+        """``parent``: the node's supervisor. The reader table may hold a number that a stranger has by now.
+
+        ``looks_max``: in a row. Not a time: a node that was stopped as a whole wakes up after minutes, and its core first.
+        """
         self._parent = parent
         self._looks_max = looks_max
         self._looks: dict[int, int] = {}

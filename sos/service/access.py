@@ -217,6 +217,7 @@ class CatalogAccess:
         while True:
             try:
                 with self._view_after(barrier) as view:
+                    hit("read.in_view")
                     SERVED_INDEX.set(view.applied_index)
                     if admission is not None:
                         admission.judge(view, self.lookups)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 # Only in simulation, or as states of a disk after a crash: nothing that real nodes could show better.
-SIMULATED: Final = frozenset({8, 9, 12, 13, 15, 27, 53, 62, 96, 98})
+SIMULATED: Final = frozenset({8, 9, 12, 15, 27, 53, 62, 96, 98})
 # Needs more than continuous integration has: the command that makes it.
 BY_HAND: Final = {58: "scripts/bench.py --only resync"}
 ELSEWHERE: Final = {
@@ -23,6 +23,7 @@ ELSEWHERE: Final = {
     6: "tests/crash/test_put_failpoints.py::test_killed_at",
     7: "tests/crash/test_put_failpoints.py::test_killed_at",
     11: "tests/integration/test_return.py::test_a_death_while_a_copy_is_fetched_or_installed",
+    13: "tests/crash/test_command_failpoints.py::test_a_command_is_whole_or_absent",
     14: "tests/crash/test_put_failpoints.py::test_afterwards_all_is_kept_and_only_garbage_is_swept",
     28: "tests/hostile/test_node_port.py::test_a_recorded_connection_cannot_be_replayed",
     32: "tests/integration/test_clocks.py::test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures",
@@ -64,9 +65,9 @@ ELSEWHERE: Final = {
     87: "tests/hostile/test_node_port.py::test_an_authenticated_node_that_lies_loses_its_connection",
     88: "tests/hostile/test_admin_port.py::test_what_is_no_request_gets_a_short_refusal",
     89: "tests/integration/test_cluster_start.py::test_no_secret_is_visible_from_outside",
-    93: "tests/unit/test_catalog_store.py::test_a_reader_that_was_stopped_is_killed",
-    94: "tests/integration/test_link.py::test_a_lost_answer_is_asked_for_again_under_the_same_request_id",
-    95: "tests/unit/test_catalog_store.py::test_a_map_that_another_process_enlarged_is_adopted",
+    93: "tests/integration/test_gateway_faults.py::test_a_gateway_that_never_ends_its_read_pins_no_pages",
+    94: "tests/integration/test_gateway_faults.py::test_a_link_that_breaks_at_any_message_swaps_once",
+    95: "tests/integration/test_gateway_faults.py::test_reads_go_on_while_the_catalog_grows",
     97: "tests/integration/test_return.py::test_gateways_serve_while_a_copy_is_installed",
     99: "tests/chaos/test_chaos.py::test_one_hot_key_while_leaders_die",
 }  # fmt: skip

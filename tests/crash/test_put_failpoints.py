@@ -6,16 +6,15 @@ gate's directory is the node's own, so a case says whose process dies.
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
 from sos.errors import EXIT_DISK
 from sos.failpoints import NAMES
-from tests.integration.cluster import Cluster, TestNode, is_alive
+from tests.faults.gates import arm, gate_of, restart
+from tests.integration.cluster import Cluster, is_alive
 from tests.integration.stores import (
     BUCKET,
     KIB,
@@ -97,6 +96,7 @@ CASES = (
     Case("journal.segment.switch", "follower", INLINE),
     Case("apply.before_txn", "leader", INLINE),
     Case("apply.before_txn", "follower", ONE_BLOCK),
+    Case("apply.in_command", "follower", INLINE),
     Case("apply.in_txn", "leader", ONE_BLOCK),
     Case("apply.in_txn", "follower", INLINE),
     Case("apply.after_commit", "leader", INLINE),
@@ -113,18 +113,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes with every point of a PUT armed behind its gate."""
     with Cluster(tmp_path_factory.mktemp("put"), environment=SETTINGS) as running:
         for node in running.nodes:
-            node.data.parent.mkdir(parents=True, exist_ok=True)
-            _gates(node).mkdir()
-            node.environment["SOS_FAILPOINTS"] = ";".join(
-                f"{point}=kill@{_gates(node) / point}" for point in _points_of_a_put()
-            )
+            arm(node, _points_of_a_put())
         running.start()
         make_bucket(running.nodes[0])
         yield running
-
-
-def _gates(node: TestNode) -> Path:
-    return node.data.with_suffix(".gates")
 
 
 @dataclass
@@ -158,7 +150,7 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
     if old is not None:
         put_ok(leader, key, old)
     pid = victim.children()[process]
-    gate = _gates(victim) / case.point
+    gate = gate_of(victim, case.point)
     gate.touch()
 
     possible: list[bytes | None] = [old]
@@ -176,7 +168,7 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
         until(lambda: not is_alive(pid), "the process dies at its failpoint", 20)
     finally:
         gate.unlink()
-    _restart(cluster, victim, process, pid)
+    restart(cluster, victim, process, pid)
 
     shown = [get_settled(node, key) for node in cluster.nodes]
     assert all(reply.status in (200, 404) for reply in shown)
@@ -192,29 +184,16 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
         cluster.wait(lambda node=node: not temporary_files(node), "no temporary file is left")  # type: ignore[misc]
 
 
-def _restart(cluster: Cluster, victim: TestNode, process: str, pid: int) -> None:
-    """A supervisor starts a gateway again by itself; with its core the node ends, and is started by us."""
-    if process == "core":
-        assert victim.process is not None
-        assert victim.process.wait(timeout=20) == 128 + signal.SIGKILL
-        victim.process = None
-        cluster.start_node(victim)
-    cluster.wait(
-        lambda: victim.children().get(process, pid) != pid, f"{victim.name} has a new {process}"
-    )
-    cluster.wait_ready()
-
-
 def test_a_retry_after_the_answer_was_lost(cluster: Cluster, acknowledged: Acknowledged) -> None:
     """Scenario 5: committed, the answer lost: a plain retry is stored again, one that wants a new key gets 412."""
     leader = cluster.leader()
     coordinator = next(node for node in cluster.nodes if node is not leader)
-    gate = _gates(coordinator) / "ack.before_send"
+    gate = gate_of(coordinator, "ack.before_send")
     pid = coordinator.children()["gateway-0"]
     gate.touch()
     assert put(coordinator, "lost-answer", b"once") is None
     gate.unlink()
-    _restart(cluster, coordinator, "gateway-0", pid)
+    restart(cluster, coordinator, "gateway-0", pid)
 
     conditional = request(
         coordinator,
@@ -237,7 +216,7 @@ def test_an_io_error_of_a_blob_sync_ends_the_node(
     """Scenario 40; P19: the process stops with its own exit code and acknowledges nothing after the error."""
     victim, other = cluster.nodes[2], cluster.nodes[0]
     assert cluster.stop_node(victim) == 0
-    gate = _gates(victim) / "eio"
+    gate = gate_of(victim, "eio")
     armed = victim.environment["SOS_FAILPOINTS"]
     victim.environment["SOS_FAILPOINTS"] = f"put.spool.written=eio@{gate}"
     cluster.start_node(victim)

@@ -33,6 +33,12 @@ REACHED_BY: Final = {
         "raft.propose.after",
         "raft.propose.before",
     },
+    "crash/test_command_failpoints.py": {
+        "apply.in_command",
+    },
+    "integration/test_gateway_faults.py": {
+        "read.in_view",
+    },
     "crash/test_cluster_failpoints.py": {
         "compact.after_unlink",
         "compact.before_unlink",

@@ -109,7 +109,7 @@ def test_without_a_majority_nothing_hangs(tmp_path: Path) -> None:
 
 
 def test_a_paused_core_answers_nothing_and_a_woken_leader_nothing_stale(tmp_path: Path) -> None:
-    """Faults 91, 92: no barrier from a paused core; a woken former leader waits for what happened meanwhile."""
+    """Faults 91, 92; P8: no barrier from a paused core; a woken former leader waits for what happened meanwhile."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         leader, others = _split(cores, links)

@@ -105,7 +105,7 @@ def _is_sound(node: TestNode, key: str) -> bool:
 def test_a_damaged_replica_is_answered_from_another_and_made_again(
     cluster: Cluster, name: str
 ) -> None:
-    """Scenarios 47, 48: right bytes in the same response; quarantined, owed, back."""
+    """Scenarios 47, 48; P7: right bytes in the same response; quarantined, owed, back."""
     node, key = cluster.nodes[1], f"damaged-{name.replace(' ', '-')}"
     body = content(key, SIZE)
     put_ok(cluster.nodes[0], key, body)
@@ -258,7 +258,7 @@ def _put_in_parts(node: TestNode, key: str, body: bytes) -> None:
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:
-    """Right bytes in this very response, an error in the log, the core stops; others are not touched."""
+    """P7: right bytes in this very response, an error in the log, the core stops; others are not touched."""
     node, other = cluster.nodes[2], cluster.nodes[0]
     bodies = {"record": b"in the catalog", "body": content("body", 16 * KIB)}
     for key, body in bodies.items():

@@ -1,0 +1,69 @@
+"""Stands between the gateways of a real node and its core, and breaks their socket at a frame of a chosen kind."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import threading
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from sos.link.path import SOCKET_NAME, LinkAddress
+from sos.link.protocol import FrameBuffer, Kind, encode_frame
+
+_LOOK_S: Final = 0.1
+
+
+class LinkRelay:
+    """Takes the place of the socket in ``data``, which moves to ``aside``, for one gateway from its next connection on."""
+
+    def __init__(self, data: Path, aside: Path) -> None:
+        os.rename(data / SOCKET_NAME, aside / SOCKET_NAME)
+        self._core = LinkAddress(str(aside))
+        with closing(LinkAddress(str(data))) as address:
+            self._listener = address.listen()
+        self._plan: list[tuple[Kind, float]] = []
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._run)
+        self._thread.start()
+
+    def break_at(self, *plan: tuple[Kind, float]) -> None:
+        """For each (kind, share) in turn: of the next such frame that share arrives, then the connection ends."""
+        self._plan = list(plan)
+
+    @property
+    def has_struck(self) -> bool:
+        """All of the plan."""
+        return not self._plan
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._thread.join()
+        self._listener.close()
+        self._core.close()
+
+    def _run(self) -> None:
+        while not self._is_closed:
+            if select.select([self._listener], [], [], _LOOK_S)[0]:
+                gateway, _ = self._listener.accept()
+                with gateway, suppress(ConnectionError), self._core.connect() as core:
+                    core.setblocking(True)
+                    self._relay(gateway, core)
+
+    def _relay(self, gateway: socket.socket, core: socket.socket) -> None:
+        ways = {gateway: (FrameBuffer(), core), core: (FrameBuffer(), gateway)}
+        while not self._is_closed:
+            for source in select.select(list(ways), [], [], _LOOK_S)[0]:
+                frames, target = ways[source]
+                data = source.recv(1 << 16)
+                if not data:
+                    return
+                for fields in frames.feed(data):
+                    frame = encode_frame(*fields)
+                    if self._plan and self._plan[0][0] == fields[0]:
+                        _, share = self._plan.pop(0)
+                        target.sendall(frame[: int(len(frame) * share)])
+                        return
+                    target.sendall(frame)

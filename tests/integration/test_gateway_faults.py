@@ -1,0 +1,118 @@
+"""What goes wrong between a real node's gateway, its core and the catalog that they share."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from sos.catalog.reader import CatalogReader
+from sos.link.protocol import Kind
+from tests.faults.gates import arm, gate_of, restart
+from tests.faults.link_relay import LinkRelay
+from tests.integration.cluster import Cluster, TestNode
+from tests.integration.stores import (
+    BUCKET,
+    KIB,
+    MIB,
+    content,
+    get,
+    get_settled,
+    make_bucket,
+    put,
+    put_ok,
+    request,
+    until,
+)
+
+_POINT: Final = "read.in_view"
+_INLINE: Final = content("inline", 16 * KIB)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """One node, whose reads can be held inside their view."""
+    with Cluster(tmp_path, count=1, environment={"SOS_TEST_STOPPED_READER_S": "2"}) as running:
+        arm(running.nodes[0], [_POINT], f"pause:{tmp_path / 'reading'}")
+        running.start()
+        make_bucket(running.nodes[0])
+        put_ok(running.nodes[0], "key", _INLINE)
+        yield running
+
+
+def _catalog_bytes(node: TestNode) -> int:
+    with closing(CatalogReader(node.data / "catalog")) as reader:
+        return reader.used_bytes()
+
+
+def _growth_by_overwrites(node: TestNode) -> int:
+    before = _catalog_bytes(node)
+    for _ in range(10):
+        assert put(node, "key", _INLINE) == 200
+        assert get(node, "key").body == _INLINE  # each in a transaction of its own
+    return _catalog_bytes(node) - before
+
+
+@pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL], ids=["stopped", "killed"])
+def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how: int) -> None:
+    """Scenarios 90, 93; P18: it is replaced, and the catalog uses its pages again instead of growing with each write."""
+    (node,) = cluster.nodes
+    pid = node.children()["gateway-0"]
+    gate_of(node, _POINT).touch()
+    with ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(get, node, "key")
+        until((cluster.directory / "reading").exists, "the gateway holds a view", 20)
+        gate_of(node, _POINT).unlink()
+
+        os.kill(pid, how)
+
+        restart(cluster, node, "gateway-0", pid)
+        assert isinstance(reading.exception(), OSError)
+    # The core looks for dead readers once a second.
+    assert any(_growth_by_overwrites(node) < len(_INLINE) for _ in range(300))
+
+
+def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
+    """Scenario 95: a gateway finds rows on pages far beyond the end that the file had when it opened it."""
+    (node,) = cluster.nodes
+    pid, before = node.children()["gateway-0"], _catalog_bytes(node)
+
+    def write_and_read(number: int) -> bool:
+        key = f"key-{number}"
+        return put(node, key, _INLINE) == 200 and get(node, key).body == _INLINE
+
+    with ThreadPoolExecutor(8) as threads:
+        assert all(threads.map(write_and_read, range(400)))
+
+    assert _catalog_bytes(node) > max(20 * before, 6 * MIB)
+    assert node.children()["gateway-0"] == pid
+
+
+def test_a_link_that_breaks_at_any_message_swaps_once(cluster: Cluster) -> None:
+    """Scenario 94; P4, P8: a swap that was judged a second time would meet its own ETag, and be refused."""
+    (node,) = cluster.nodes
+    kinds = (Kind.PROPOSE, Kind.RESULTS, Kind.BARRIER, Kind.BARRIER_PASSED)
+    greetings = (Kind.HELLO, Kind.STATE, Kind.SERVING)  # of the connection that follows a break
+    shares = (0.0, 0.5, 1.0)
+    plans = [[(kind, share)] for kind in kinds for share in shares]
+    plans += [[(Kind.RESULTS, 0.0), (kind, share)] for kind in greetings for share in shares]
+    with closing(LinkRelay(node.data, cluster.directory)) as relay:
+        pid = node.children()["gateway-0"]
+        os.kill(pid, signal.SIGKILL)
+        restart(cluster, node, "gateway-0", pid)
+        found = get(node, "key")
+        for plan in plans:
+            body, condition = str(plan).encode(), ("if-match", found.headers["etag"])
+            relay.break_at(*plan)
+
+            swapped = request(node, "PUT", f"/{BUCKET}/key", body=body, headers=(condition,))
+            found = get_settled(node, "key")
+
+            assert (swapped.status, found.body) == (200, body)
+            assert relay.has_struck, plan

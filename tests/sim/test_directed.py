@@ -1,0 +1,157 @@
+"""Whole nodes in what drawn seeds seldom or never bring about: rot in a chosen byte, folders, parts, a copy that is overtaken."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import aclosing, closing
+from functools import partial
+from typing import Any, Final
+
+import pytest
+
+from sos.blob.layout import blob_path
+from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
+from sos.gateway import UseCases
+from sos.limits import MIB
+from sos.service.requests import CopyRequest, Found, PutRequest, Target
+from tests.crash.calls import PATHS, Run
+from tests.crash.uploads import upload
+from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
+from tests.sim.nodes.cluster import ACCESS_KEY
+from tests.sim.nodes.schedule import listening
+
+_TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
+_TYPE: Final = "text/found-nowhere-else"
+
+
+@pytest.fixture
+def run() -> Iterator[Run]:
+    """Three nodes; ``run.machine`` is the one that ``run.ask`` asks."""
+    run = Run(PATHS["put_elsewhere"])
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.cluster.keep_up(lambda: 0.2)
+        yield run
+
+
+async def _put(data: bytes, cases: UseCases) -> Any:
+    request = PutRequest(_TARGET, StoredHeaders(content_type=_TYPE))
+    return await cases.objects.put(request, Body(data, 0.0, tells_length=True))
+
+
+async def _find(cases: UseCases) -> Found:
+    found = await cases.objects.find(_TARGET, with_body=True)
+    assert isinstance(found, Found)
+    return found
+
+
+def _store(run: Run, data: bytes) -> Found:
+    run.ask(partial(_put, data))
+    run.until(run.cluster.is_whole)
+    found: Found = run.ask(_find)
+    return found
+
+
+def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> None:
+    """Scenario 47; P7."""
+    data = body_of(1, MIB + 1000)
+    found = _store(run, data)
+    assert found.record.blob is not None
+    run.machine.disk.flip_bit(blob_path(run.machine.blobs, found.record.blob), 8 * MIB)
+
+    async def read(cases: UseCases) -> bytes:
+        async with aclosing(cases.objects.read(found, MIB - 10, MIB + 10)) as chunks:
+            return b"".join([bytes(chunk) async for chunk in chunks])
+
+    assert run.ask(read) == data[MIB - 10 : MIB + 10]
+
+
+def test_a_rotten_row_that_still_parses_is_not_believed(run: Run) -> None:
+    """Scenario 50; P7: another member answers."""
+    _store(run, b"small")
+    run.machine.may_be_damaged = True
+    (path,) = run.machine.catalog.directory.glob("[0-9]*/data.mdb")
+    sound = path.read_bytes()
+    assert _TYPE.encode() in sound
+    with path.open("r+b") as file:
+        file.write(sound.replace(_TYPE.encode(), _TYPE.capitalize().encode()))
+
+    assert run.ask(_find).record.headers.content_type == _TYPE
+
+
+def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
+    """Scenario 52; P10, P16: as a leader it would hand that entry to others."""
+    machine, disk = run.machine, run.machine.disk
+    _store(run, b"small")
+    run.put("later", 100)  # damage at the very end looks like a write that never ended
+    run.until(run.cluster.is_whole)
+    before = machine.node_id
+    machine.kill()
+    machine.may_be_damaged, run.cluster.watch.is_static = True, False
+    segments = [path for path in disk.names if path.endswith(".seg")]
+    (path,) = (path for path in segments if _TYPE.encode() in disk.content(path))
+    disk.flip_bit(path, 8 * disk.content(path).index(_TYPE.encode()))
+
+    run.until(run.cluster.is_whole)
+
+    assert machine.node_id != before
+    run.check()
+
+
+@pytest.mark.parametrize("limit", [1, 3])
+def test_folders_are_listed_once_while_leaders_die(run: Run, limit: int) -> None:
+    """P6: each page comes under another leader."""
+    for key in ("a", "b/1", "b/2", "b0", "c/d/1", "c/e"):
+        run.put(key, 100)
+    names: list[str] = []
+    for _ in range(5):
+        page = run.ask(
+            lambda cases: cases.buckets.list_keys(
+                _TARGET.access_key,
+                BUCKET,
+                prefix="",
+                delimiter="/",
+                after=max(names, default=""),
+                limit=limit,
+            )
+        )
+        names.extend(sorted([*(one.key for one in page.objects), *page.common_prefixes]))
+        if not page.truncated:
+            break
+        leader = run.cluster.leader()
+        assert leader is not None
+        leader.kill(power=True)
+        run.until(run.cluster.is_whole)
+
+    assert names == ["a", "b/", "b0", "c/"]
+
+
+def test_no_part_outlives_its_object(run: Run) -> None:
+    """P14: neither one that the object used, nor one that it did not."""
+    assert isinstance(upload(run.ask, _TARGET), Stored)
+    run.delete(_TARGET.key)
+
+    run.cluster.world.run_for(10.0)
+
+    assert run.cluster.world.counts["blob_dropped"] == 2 * len(run.cluster.machines)
+
+
+def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
+    """P2: the bytes of an object in parts are read before the copy has its place in the log."""
+    assert isinstance(upload(run.ask, _TARGET), Stored)
+    request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
+    world, disk = run.cluster.world, run.machine.disk
+    copied = run.cluster.call(lambda cases: cases.objects.copy(request), run.machine.gateways[0])
+    disk.changed = changed = list[str]()
+    assert world.wait_for(
+        lambda: any("/blobs/tmp/" in path for path in changed), 5.0, step_s=0.0001
+    )
+    run.machine.gateways[0].loop.pause()  # it writes the old bytes anew
+    stored = run.cluster.call(partial(_put, b"new"), run.cluster.serving()[0])
+    run.until(lambda: bool(stored))
+
+    run.machine.gateways[0].loop.resume()
+    run.until(lambda: bool(copied))
+
+    assert copied[0].commit_index > stored[0].commit_index
+    assert copied[0].etag == etag_of(b"new")
