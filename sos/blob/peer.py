@@ -95,8 +95,9 @@ class PeerServer:
         self.add_route("GET", "/ping", self._ping)
 
     def add_route(self, method: str, prefix: str, handler: Handler) -> None:
-        """Serve requests of ``method`` whose path starts with ``prefix``; the first match counts."""
+        """Serve requests of ``method`` whose path starts with ``prefix``; the longest match counts."""
         self._routes.append((method, prefix, handler))
+        self._routes.sort(key=lambda route: -len(route[1]))
 
     async def start(self, listener: socket.socket) -> None:
         """Serve connections of ``listener``, which the supervisor opened and keeps."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import lmdb
@@ -25,6 +26,7 @@ from tests.integration.stores import (
     check_sound,
     content,
     get,
+    get_settled,
     make_bucket,
     put_ok,
     until,
@@ -213,8 +215,8 @@ def test_damage_on_all_nodes_is_an_error_and_never_bytes(cluster: Cluster) -> No
 # --- the catalog of one node ----------------------------------------------------------------------
 def _damage_rows(node: TestNode, *names: str) -> None:
     """Flip a bit in the rows of objects (``record``), bodies (``body``) or lists of parts (``parts``), as rot in ``data.mdb``
-    would; the node is stopped."""
-    row_keys = []
+    would. Under the running node: a start reads all of a small catalog, and no request would meet the damage."""
+    row_keys, md5s = [], []
     with catalog_view(node) as view:
         bucket = view.bucket(BUCKET)
         assert bucket is not None
@@ -222,6 +224,7 @@ def _damage_rows(node: TestNode, *names: str) -> None:
             kind, _, key = name.partition("/")
             record = view.object(bucket.bucket_id, key)
             assert record is not None
+            md5s.append(record.md5)
             if kind == "record":
                 row_keys.append(keys.object_key(bucket.bucket_id, key.encode()))
             elif kind == "body":
@@ -235,9 +238,10 @@ def _damage_rows(node: TestNode, *names: str) -> None:
         generation = view.generation
     environment = lmdb.open(str(node.data / "catalog" / str(generation)), map_size=1 << 40)
     with environment.begin(write=True) as transaction:
-        for row_key in row_keys:
+        for row_key, md5 in zip(row_keys, md5s, strict=True):
             value = bytearray(transaction.get(row_key) or b"")
-            value[len(value) // 2] ^= 1
+            # In its MD5, if it has one: there only the checksum tells.
+            value[value.index(md5) if md5 and md5 in value else len(value) // 2] ^= 1
             transaction.put(row_key, bytes(value))
     environment.close()
 
@@ -269,19 +273,21 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     assert (
         get(node, "parts").body == bodies["parts"]
     )  # in sync may be a moment behind: now its rows are there
-    assert cluster.stop_node(node) == 0
+    etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
-    cluster.start_node(node)
-    cluster.wait_ready([node])
 
-    for key, body in bodies.items():  # all before the first report of the damage ends the core
-        reply = get(node, key)
+    with ThreadPoolExecutor() as threads:  # all before the first report of the damage ends the core
+        replies = list(threads.map(lambda key: get(node, key), bodies))
+
+    for (key, body), reply in zip(bodies.items(), replies, strict=True):
         assert (reply.status, reply.body) == (200, body)
+        assert reply.headers["etag"] == etags[key]
 
     def has_stopped() -> bool:
         return '"exit_code": 76' in node.log_path.read_text()
 
     until(has_stopped, "the core stops", 20)
+    assert node.log_path.read_text().count("service.elsewhere.answered") == len(bodies)
     for key, body in bodies.items():
         assert get(other, key).body == body
         assert get(cluster.nodes[1], key).body == body
