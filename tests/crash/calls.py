@@ -105,6 +105,15 @@ def _put(run: Run) -> None:
     run.put("blob", 20_000)
 
 
+def _slow_the_others(run: Run) -> None:
+    """For a while only the coordinator's copy is durable."""
+    run.put("connects", 20_000)
+    for machine in run.cluster.machines.values():
+        if machine is not run.machine:
+            machine.gateways[0].loop.pause()
+            run.cluster.world.at(0.7, machine.gateways[0].loop.resume)
+
+
 def _overwrite(run: Run) -> None:
     """The files of what is replaced and deleted go."""
     run.put("blob", 20_000)
@@ -157,6 +166,7 @@ PATHS: Final = {
     "first_start_of_three": Path(nodes=3, node="n2", act=lambda run: None, is_first_start=True),
     "put": Path(nodes=3, node="n1", act=_put),
     "put_elsewhere": Path(nodes=3, node="n3", act=_put),
+    "put_ahead": Path(nodes=3, node="n3", act=_put, prepare=_slow_the_others),
     "delete": Path(nodes=3, node="n1", act=_overwrite),
     "vote": Path(nodes=3, node="n1", act=_hand_over),
     "return": Path(nodes=3, node="n2", act=lambda run: None, prepare=_miss_a_blob),

@@ -39,3 +39,9 @@ def test_a_delete_gives_space_back_although_it_found_none(call: str) -> None:
         assert fault.hits
         files = [path for path in disk.names if not disk.is_directory(path)]
         assert not [path for path in files if disk.size(path) >= 200_000]
+
+
+def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
+    """P1, P12; scenario 2: at each call of a PUT whose other copies are sent long before they are durable."""
+    for call in sample("put_ahead", 128):
+        run_path("put_ahead", call, "power")

@@ -73,7 +73,7 @@ def _elections(cluster: Cluster) -> list[tuple[str, int]]:
 def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
     tmp_path: Path,
 ) -> None:
-    """+1 h, -1 h, +30 d, on the leader and on a follower: every write and read through every node is in order."""
+    """P2: +1 h, -1 h, +30 d, on the leader and on a follower: every write and read through every node is in order."""
     quick = {
         "SOS_TEST_SWEEP_PERIOD_S": "0.01"
     }  # lifecycle rules are looked after 60 times as seldom

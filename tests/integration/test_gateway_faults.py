@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -75,7 +76,9 @@ def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how:
         restart(cluster, node, "gateway-0", pid)
         assert isinstance(reading.exception(), OSError)
     # The core looks for dead readers once a second.
-    assert any(_growth_by_overwrites(node) < len(_INLINE) for _ in range(300))
+    end = time.monotonic() + 15.0
+    while _growth_by_overwrites(node) >= len(_INLINE):
+        assert time.monotonic() < end, "the catalog grows with every write"
 
 
 def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:

@@ -78,6 +78,7 @@ MUTANTS: Final = (
         "            core.advance_commit(log.last_index)\n        core.library_tick()\n",
         _SEEDS,
         _FROM_OUTSIDE,
+        "crash/test_call_loops.py::test_nothing_is_lost_whichever_call_fails[put-1-power]",
     ),
     _mutant(
         "M2",
@@ -88,6 +89,7 @@ MUTANTS: Final = (
         "",
         _SEEDS,
         "unit/test_journal.py::test_commit_index_means_durable",
+        "crash/test_call_loops.py::test_nothing_is_lost_whichever_call_fails[put-1-power]",
         more=(
             Edit(
                 file="sos/raft/applying.py",
@@ -110,6 +112,8 @@ MUTANTS: Final = (
         "return min(1, staying)",
         "unit/test_catalog_rules.py::test_holders_are_counted_among_the_voters_at_apply",
         _NODES,
+        "integration/test_quorums.py::test_one_copy_is_no_write",
+        "crash/test_call_loops.py::test_a_coordinator_loses_power_ahead_of_slow_replicas",
         more=(
             Edit(  # what gateways are told, and wait for
                 file="sos/core/members.py",
@@ -127,6 +131,7 @@ MUTANTS: Final = (
         "        return lane.is_alive or (\n            stored is not None\n",
         "integration/test_blob_peer.py::test_late_holder_is_reported",
         _NODES,
+        "crash/test_call_loops.py::test_a_coordinator_loses_power_ahead_of_slow_replicas",
     ),
     _mutant(
         "M5",
@@ -166,15 +171,17 @@ MUTANTS: Final = (
         "        self._disk.fsync_directory(self._directory)\n        return file\n",
         "        return file\n",
         "crash/test_journal.py::test_every_crash_state_recovers",
+        _SEEDS,
     ),
     _mutant(
         "M9",
         "the vote is not synced",
-        "P9",
+        "P1 P9",
         "raft/vote.py",
         "            file.truncate(len(data))\n            file.fsync()\n",
         "            file.truncate(len(data))\n",
         "crash/test_journal.py::test_every_crash_state_recovers",
+        _SEEDS,
     ),
     _mutant(
         "M10",
@@ -184,6 +191,7 @@ MUTANTS: Final = (
         "        self._durable_index = self._state.index\n        self._state = batch.state\n",
         "        self._state = batch.state\n        self._durable_index = self._state.index\n",
         "crash/test_catalog_states.py::test_every_crash_state_is_readable_and_whole",
+        "sim/test_directed.py::test_power_goes_right_after_the_log_was_compacted",
     ),
     # --- reads ------------------------------------------------------------------------------------
     _mutant(
@@ -217,6 +225,7 @@ MUTANTS: Final = (
         "if self._generation >= generation:",
         "unit/test_catalog_store.py::test_a_reader_never_answers_from_less",
         _NODES,
+        "integration/test_quorums.py::test_a_follower_shows_at_once_what_the_leader_acknowledged",
         more=(
             Edit(  # else the core has applied it before it answers
                 file="sos/core/barriers.py",
@@ -234,6 +243,7 @@ MUTANTS: Final = (
         "return current and count > 0",
         "unit/test_raft_rules.py::test_a_round_needs_a_majority_after_it_began",
         _SEEDS,
+        "integration/test_quorums.py::test_a_leader_that_has_just_heard_its_majority_asks_again",
     ),
     _mutant(
         "M15",
@@ -247,6 +257,7 @@ MUTANTS: Final = (
         "                        rounds.answered(peer, seq, term)\n"
         "                for peer in self._membership.connected_voters():\n",
         _SEEDS,
+        "integration/test_quorums.py::test_a_leader_that_has_just_heard_its_majority_asks_again",
     ),
     # --- errors of the disk -----------------------------------------------------------------------
     _mutant(
@@ -270,6 +281,7 @@ MUTANTS: Final = (
         "        except (OSError, FatalStop):\n            done = len(pending)\n        finally:\n",
         "unit/test_journal.py::test_an_io_error_stops_for_good",
         "sim/test_raft_behaviour.py::test_an_error_of_the_disk_stops_the_process",
+        "integration/test_disk_faults.py::test_a_failed_sync_ends_the_node_with_its_own_exit_code[journal]",
     ),
     # --- elections and logs -----------------------------------------------------------------------
     _mutant(
@@ -336,6 +348,7 @@ MUTANTS: Final = (
         "        return None\n    return RecordHead",
         "    return RecordHead",
         "unit/test_journal.py",
+        "sim/test_directed.py::test_a_rotten_entry_that_still_parses_makes_a_new_member",
     ),
     _mutant(
         "M24",
@@ -345,6 +358,8 @@ MUTANTS: Final = (
         '        raise Corruption(f"{describe(row_key)}: checksum does not match")\n    try:\n',
         "        pass\n    try:\n",
         "unit/test_catalog_store.py::test_a_damaged_record_is_never_returned",
+        "sim/test_directed.py::test_a_rotten_row_that_still_parses_is_not_believed",
+        "integration/test_damage.py::test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops",
     ),
     _mutant(
         "M25",
@@ -354,6 +369,8 @@ MUTANTS: Final = (
         "        if crc64nvme(data) != self._table[index]:\n",
         "        if not data:\n",
         "unit/test_blob_files.py::test_flipped_bits_in_the_body",
+        "sim/test_directed.py::test_a_range_over_a_rotten_second_block_has_the_right_bytes",
+        "integration/test_damage.py::test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]",
     ),
     # --- snapshots and apply ----------------------------------------------------------------------
     _mutant(
@@ -406,6 +423,7 @@ MUTANTS: Final = (
         "            below = list(page)\n",
         "unit/test_service_upkeep.py::test_the_sweep_takes_unnamed_blobs_below_the_floor_alone",
         "sim/test_nodes.py::test_the_sweep_leaves_what_may_be_named_yet",
+        "integration/test_quorums.py::test_the_sweep_takes_neither_the_named_nor_the_young",
     ),
     _mutant(
         "M30",
@@ -416,6 +434,7 @@ MUTANTS: Final = (
         "    return blobs\n",
         "unit/test_service_upkeep.py::test_the_sweep_takes_unnamed_blobs_below_the_floor_alone",
         _NODES,
+        "integration/test_quorums.py::test_the_sweep_takes_neither_the_named_nor_the_young",
     ),
     # --- conditions and request ids ---------------------------------------------------------------
     _mutant(
@@ -430,6 +449,7 @@ MUTANTS: Final = (
         "        versioning = self._bucket.versioning\n",
         "unit/test_catalog_rules.py::test_the_later_entry_wins_whatever_the_clocks_say",
         _NODES,
+        "integration/test_clocks.py::test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures",
     ),
     _mutant(
         "M32",
@@ -612,6 +632,7 @@ MUTANTS: Final = (
         '    return after + b"\\x00"\n',
         "    return after\n",
         "property/test_catalog_keys.py",
+        "sim/test_directed.py::test_folders_are_listed_once_while_leaders_die",
     ),
     _mutant(
         "M49",
@@ -621,6 +642,7 @@ MUTANTS: Final = (
         "                target = successor(last)\n",
         '                target = last + b"\\x00"\n',
         "property/test_catalog_keys.py",
+        "sim/test_directed.py::test_folders_are_listed_once_while_leaders_die",
     ),
     _mutant(
         "M50",
@@ -644,6 +666,7 @@ MUTANTS: Final = (
         "            truncated=two.truncated,\n"
         "        )",
         "unit/test_service_access.py::test_a_page_is_of_one_moment",
+        _NODES,
     ),
     _mutant(
         "M51",
@@ -653,6 +676,7 @@ MUTANTS: Final = (
         "    chosen = [parts[part.number] for part in listed]\n",
         "    chosen = sorted((parts[part.number] for part in listed), key=lambda part: part.modified_ms)\n",
         "unit/test_catalog_uploads.py",
+        _NODES,
     ),
     _mutant(
         "M52",
@@ -662,6 +686,7 @@ MUTANTS: Final = (
         "        if number not in listed:\n            change.references.release(part.blob)\n",
         "        if number not in parts:\n            change.references.release(part.blob)\n",
         "unit/test_catalog_uploads.py",
+        "sim/test_directed.py::test_no_part_outlives_its_object",
     ),
     _mutant(
         "M53",
@@ -672,6 +697,7 @@ MUTANTS: Final = (
         "        return Rejection.SOURCE_CHANGED\n    return bucket, source\n",
         "    return bucket, source\n",
         "unit/test_catalog_rules.py::test_a_copy_of_bytes_read_before_needs_the_same_source_version",
+        "sim/test_directed.py::test_a_copy_that_a_put_overtakes_has_the_new_bytes",
     ),
     # --- leftovers --------------------------------------------------------------------------------
     _mutant(
@@ -682,6 +708,7 @@ MUTANTS: Final = (
         "        return self._environment.reader_check()\n",
         "        return 0\n",
         "unit/test_catalog_store.py::test_the_slot_of_a_killed_reader_is_freed",
+        "integration/test_gateway_faults.py::test_a_gateway_that_never_ends_its_read_pins_no_pages[killed]",
     ),
     _mutant(
         "M55",
@@ -691,5 +718,7 @@ MUTANTS: Final = (
         "        if crc64nvme(data) != self._table[index]:\n",
         "        if index == 0 and crc64nvme(data) != self._table[index]:\n",
         "unit/test_blob_files.py::test_flipped_bits_in_the_body",
+        "sim/test_directed.py::test_a_range_over_a_rotten_second_block_has_the_right_bytes",
+        "integration/test_damage.py::test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]",
     ),
 )

@@ -11,6 +11,7 @@ import pytest
 
 from sos.blob.layout import blob_path
 from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
+from sos.errors import EXIT_DAMAGE
 from sos.gateway import UseCases
 from sos.limits import MIB
 from sos.service.requests import CopyRequest, Found, PutRequest, Target
@@ -139,6 +140,7 @@ def test_no_part_outlives_its_object(run: Run) -> None:
 def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
     """P2: the bytes of an object in parts are read before the copy has its place in the log."""
     assert isinstance(upload(run.ask, _TARGET), Stored)
+    new = body_of(1, run.ask(_find).record.size_bytes)  # no length gives it away
     request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
     world, disk = run.cluster.world, run.machine.disk
     copied = run.cluster.call(lambda cases: cases.objects.copy(request), run.machine.gateways[0])
@@ -147,11 +149,29 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
         lambda: any("/blobs/tmp/" in path for path in changed), 5.0, step_s=0.0001
     )
     run.machine.gateways[0].loop.pause()  # it writes the old bytes anew
-    stored = run.cluster.call(partial(_put, b"new"), run.cluster.serving()[0])
+    stored = run.cluster.call(partial(_put, new), run.cluster.serving()[0])
     run.until(lambda: bool(stored))
 
     run.machine.gateways[0].loop.resume()
     run.until(lambda: bool(copied))
 
     assert copied[0].commit_index > stored[0].commit_index
-    assert copied[0].etag == etag_of(b"new")
+    assert copied[0].etag == etag_of(new)
+
+
+def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
+    """Scenario 11; P1, P22: the catalog's last commit may be taken back, and the log still reaches what is left."""
+    machine, world = run.machine, run.cluster.world
+    run.cluster.streams.delay_s = (0.0001, 0.0002)
+    for _ in range(4):  # each time it is drawn whether that commit stays
+        for number in range(8):  # so quickly that one commit takes more entries than the log keeps
+            run.cluster.call(partial(_put, body_of(number, 9_000)), run.cluster.serving()[0])
+            world.run_for(0.003)
+        world.run_for(4.0)
+
+        machine.kill(power=True)
+
+        world.run_for(1.0)
+        is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]
+        assert not is_refused, "its log and its catalog do not fit together"
+        run.until(run.cluster.is_whole)

@@ -298,6 +298,8 @@ class Clients:
 
     def _written(self, op: Op, target: Target, result: Result) -> Op:
         """As ``written`` of the module; a version that it made is looked at later."""
+        if isinstance(result, Stored) and result.etag != op.value:
+            self._cluster.watch.fail("P5", f"{op.key} is stored as {result.etag}, not {op.value}")
         if isinstance(result, Stored) and result.version is not None:
             self._versions.append((target._replace(version=result.version), result.etag))
         return written(op, result)

@@ -1,0 +1,104 @@
+"""Real nodes at the moment when a short cut would show: no lease, no lagging view, no single copy, no sweep above the floor."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from sos.catalog.model import BlobId
+from tests.integration.cluster import Cluster, TestNode
+from tests.integration.stores import (
+    KIB,
+    blob_file,
+    blob_of,
+    content,
+    get,
+    get_settled,
+    make_bucket,
+    put,
+    put_ok,
+    until,
+)
+
+_BLOB = content("blob", 20 * KIB)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("quorums")) as running:
+        running.start()
+        make_bucket(running.nodes[0])
+        yield running
+
+
+def _roles(cluster: Cluster) -> tuple[TestNode, list[TestNode]]:
+    cluster.wait_ready()
+    leader = cluster.leader()
+    return leader, [node for node in cluster.nodes if node is not leader]
+
+
+def _stop(stack: ExitStack, nodes: list[TestNode], process: str) -> None:
+    """Until ``stack`` ends. A signal takes a moment, so this waits for its effect."""
+    for node in nodes:
+        pid = node.children()[process]
+        os.kill(pid, signal.SIGSTOP)
+        stack.callback(os.kill, pid, signal.SIGCONT)
+        until(partial(_is_stopped, pid), f"{process} of {node.name} stands still", 10)
+
+
+def _is_stopped(pid: int) -> bool:
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
+
+
+def test_a_follower_shows_at_once_what_the_leader_acknowledged(cluster: Cluster) -> None:
+    """P8: it applies lazily, so its view is behind whenever a read arrives."""
+    leader, followers = _roles(cluster)
+    for number in range(40):
+        put_ok(leader, "fresh", b"%d" % number)
+        assert get_settled(followers[number % 2], "fresh").body == b"%d" % number
+
+
+def test_one_copy_is_no_write(cluster: Cluster) -> None:
+    """P12; scenario 6: the log has its majority, and the blob has none."""
+    leader, followers = _roles(cluster)
+    with ExitStack() as stack:
+        _stop(stack, followers, "gateway-0")
+
+        assert put(leader, "alone", _BLOB, timeout_s=3.0) != 200
+
+
+def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) -> None:
+    """P8, P15: the others may have elected somebody, for all that it knows."""
+    leader, followers = _roles(cluster)
+    put_ok(leader, "lease", b"old")
+    with ExitStack() as stack:
+        _stop(stack, followers, "core")
+
+        assert get(leader, "lease").status == 503
+
+
+def test_the_sweep_takes_neither_the_named_nor_the_young(tmp_path: Path) -> None:
+    """P13: of files with equal bytes only those go whose upload began below the floor, and that nothing names."""
+    quick = {"SOS_TEST_ORPHAN_AGE_S": "1", "SOS_TEST_SWEEP_PERIOD_S": "0.05"}
+    with Cluster(tmp_path, count=1, environment=quick) as alone:
+        alone.start()
+        (node,) = alone.nodes
+        make_bucket(node)
+        put_ok(node, "named", _BLOB)
+        blob = blob_of(node, "named")
+        named, young = blob_file(node, blob), blob_file(node, BlobId(b"\x01" * 16))
+        old = blob_file(node, BlobId(blob[:8] + b"\xff" * 8))
+        stored = named.read_bytes()
+        young.write_bytes(stored)
+
+        for _ in range(2):  # then the first sweep has ended
+            old.write_bytes(stored)
+            until(lambda: put(node, "log", b"") and not old.exists(), "the orphan is swept", 30)
+
+        assert (named.exists(), young.exists()) == (True, True)
