@@ -154,12 +154,17 @@ def _row(cluster: Cluster, name: str) -> dict[str, Any] | None:
 
 
 def _jobs(nodes: Iterable[TestNode], since: dict[str, int]) -> list[dict[str, Any]]:
-    """Log entries of ended and begun resyncs, as the leaders wrote them."""
+    """Log entries of ended and begun resyncs, as the leaders wrote them after the offsets ``since``, which move on.
+
+    Each line is read once: this runs in the loop of the clients whose waits are measured.
+    """
     found: list[dict[str, Any]] = []
     for node in nodes:
         with node.log_path.open("rb") as file:
-            file.seek(since.get(node.name, 0))
-            found += [json.loads(line) for line in file if b'"core.resync.' in line]
+            file.seek(since[node.name])
+            lines = [line for line in file.read().splitlines(keepends=True) if line.endswith(b"\n")]
+        since[node.name] += sum(map(len, lines))
+        found += [json.loads(line) for line in lines if b'"core.resync.' in line]
     return found
 
 
