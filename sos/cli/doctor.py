@@ -232,6 +232,8 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
 
 def _bring_back(name: str, status: dict[str, Any]) -> str:
     how = status.get("without_data", {}).get(name)
+    if how is not None and status["ready"]:
+        return f"wait: it runs, its directory is {how}, and the others heal it; stop none of them meanwhile"
     if how is not None:
         return f"it runs, and waits for a majority of the others, for its directory is {how}"
     start = "if it ended by itself, the last lines of its log say what to do; else start it again with its data directory"

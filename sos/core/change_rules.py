@@ -341,7 +341,11 @@ def member_of(situation: Situation, name: str) -> Member | None:
 
 
 def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | None:
-    owners = (m.name for m in situation.members.members if m.address == address)
+    owners = (
+        m.name
+        for m in situation.members.members
+        if address in (m.address, m.blob_address, m.s3_address)
+    )
     return next((name for name in owners if name != other_than), None)
 
 

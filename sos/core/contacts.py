@@ -118,14 +118,29 @@ class Contacts:
         members = self._raft.members
         return self.is_listed and len(members.nodes & {*peers, self._node}) >= members.majority
 
-    def _standing(self, names: Set[str]) -> Standing:
-        """``names``: of the members. Another node may remember those of another time."""
-        raft, peers, connected = self._raft, self._peers, self._transport.connected()
-        accusers = {
+    def may_elect(self, index: int, term: int) -> bool:
+        """Whether this node helps a log with that end to lead, be it its own.
+
+        One that lacks a committed entry wins only by the votes of disks that were put back (Raft dissertation 3.6.1), and this
+        node's may be one of them. So the refusal costs a sound cluster nothing.
+        """
+        members = self._raft.members
+        if not self.old_disk.has_all and self._accusers() & {one.name for one in members.members}:
+            return False  # it ends at its next look
+        return not self._peers.have_applied_more(members.nodes, index=index, term=term)
+
+    def _accusers(self) -> set[str]:
+        """Names that refuse this node as put back."""
+        return {
             link.name
             for link in self._transport.status()
             if link.refusal is RefusalCode.OLD_BOOT and link.refused_by_peer
         }
+
+    def _standing(self, names: Set[str]) -> Standing:
+        """``names``: of the members. Another node may remember those of another time."""
+        raft, peers, connected = self._raft, self._peers, self._transport.connected()
+        accusers = self._accusers()
         disks = {peer.partition("@")[0]: peers.disk(NodeId(peer)) for peer in connected}
         sound = {name for name, disk in disks.items() if disk is None or not disk.is_old}
         leader = None if raft.leader is None else NodeId(raft.leader)
@@ -207,10 +222,10 @@ class Contacts:
         members = self._known_members()
         addresses = self.expected | {member.name: member.address for member in members}
         seeds = {seed.name: str(seed.address) for seed in self._config.node.seeds}
-        connected = {peer.partition("@")[0] for peer in self._transport.connected()}
+        found = {peer.partition("@")[0] for peer in self._transport.connected()} | self._accusers()
         takes_seed = int(self._clock.monotonic() / _OTHER_ADDRESS_S) % 2 == 1
         for name, address in seeds.items():
-            if name in connected and name in self._dialed and name in addresses:
+            if name in found and name in self._dialed and name in addresses:
                 addresses[name] = self._dialed[name]
             elif (name not in addresses and not self.is_listed) or (
                 name in addresses and takes_seed

@@ -14,7 +14,7 @@ from typing import Any, Final
 from sos.catalog.model import NodeId
 from sos.clock import Clock
 from sos.core.handover import DiskReport
-from sos.core.messages import NodeReport
+from sos.core.messages import LogEnd, NodeReport
 from sos.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
 from sos.raft.quarantine import ONLY_COPY
 
@@ -67,6 +67,7 @@ class Peers:
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
         self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
+        self._log_ends: dict[NodeId, tuple[float, LogEnd]] = {}
         self._whole: set[NodeId] = set()  # connected, and has all that
 
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
@@ -81,6 +82,21 @@ class Peers:
             keeps_up=report.applied_index >= due,
         )
         self._levels[peer] = report.level
+
+    def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
+        self._log_ends[peer] = (self._clock.monotonic(), end)
+
+    def have_applied_more(self, members: Collection[str], *, index: int, term: int) -> bool:
+        """Whether one of ``members`` said a moment ago that it applied entries which a log with this end lacks.
+
+        A log of a later term than that member's is another history: it is too late to keep that from beginning.
+        """
+        now = self._clock.monotonic()
+        return any(
+            index < end.applied_index and term <= end.last_term
+            for peer, (at, end) in self._log_ends.items()
+            if peer in members and now - at <= _FRESH_S
+        )
 
     def has_held(self, peer: NodeId, index: int) -> None:
         """The log of ``peer`` had this committed entry, durably."""

@@ -75,7 +75,9 @@ class Inbox:
         elif kind is AppKind.CLOCK and type(fields[0]) is int:
             self._peers.take_clock(peer, fields[0])
         elif kind is AppKind.LOG_END:
-            self._take_log_end(peer, *messages.check_log_end(fields))
+            end = messages.check_log_end(fields)
+            self._peers.take_log_end(peer, end)
+            self._take_log_end(peer, end.last_index, end.last_term)
         elif kind is AppKind.TABLE:
             if type(fields[0]) is dict:
                 self._peers.take_table(peer, fields[0])

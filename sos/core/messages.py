@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.core.handover import DiskReport
@@ -112,15 +112,23 @@ def encode_clock(wall_ms: int) -> bytes:
     return pack([int(AppKind.CLOCK), wall_ms])
 
 
-def encode_log_end(index: int, term: int) -> bytes:
-    """The last durable entry of a node's log: first of all on a new connection, then twice a second."""
-    return pack([int(AppKind.LOG_END), index, term])
+class LogEnd(NamedTuple):
+    """The last durable entry of a node's log, and up to where it has applied that; an older release tells 0 of the latter."""
+
+    last_index: int
+    last_term: int
+    applied_index: int = 0
 
 
-def check_log_end(fields: Sequence[Any]) -> tuple[int, int]:
-    """(index, term). Raises: AppRefused."""
-    index, term = known_fields(fields, (int, int), "the end of a log")
-    return index, term
+def encode_log_end(index: int, term: int, applied_index: int) -> bytes:
+    """First of all on a new connection, then twice a second."""
+    return pack([int(AppKind.LOG_END), index, term, min(applied_index, index)])
+
+
+def check_log_end(fields: Sequence[Any]) -> LogEnd:
+    """Raises: AppRefused."""
+    kinds = (int, int, int) if len(fields) > 2 else (int, int)
+    return LogEnd(*known_fields(fields, kinds, "the end of a log"))
 
 
 def encode_table(table: dict[str, Any]) -> bytes:

@@ -61,7 +61,7 @@ class OldDisk:
     def __init__(self, name: str, clock: Clock) -> None:
         self._name = name
         self._needed: int | None = None  # what was acknowledged when a leader first told it
-        self._has_all = False
+        self.has_all = False
         self._spared = _Lasting(clock)
         self._leaderless = _Lasting(clock)
         self.accusers: frozenset[str] = frozenset()
@@ -72,7 +72,7 @@ class OldDisk:
         if self._needed is None and standing.follows_majority:
             self._needed = standing.acknowledged_index
         if self._needed is not None and standing.applied_index >= self._needed:
-            self._has_all = True
+            self.has_all = True
         is_accused, follows = bool(standing.accusers), standing.follows_majority
         spared_s = self._spared.seconds(is_so=follows and can_spare(self._name, standing.rows))
         # The others could have elected somebody for so long.
@@ -81,7 +81,7 @@ class OldDisk:
         )
         if not is_accused:
             return False
-        is_no_loss = not follows and not self._has_all
+        is_no_loss = not follows and not self.has_all
         return is_no_loss or spared_s >= _SPARED_S or leaderless_s >= _LEADERLESS_S
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from sos.clock import Clock
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
@@ -22,6 +24,7 @@ class Candidacy:
         send: m.Send,
         clock: Clock,
         settings: RaftSettings,
+        may_elect: Callable[[int, int], bool],
     ) -> None:
         self._core = core
         self._log = log
@@ -29,6 +32,7 @@ class Candidacy:
         self._send = send
         self._clock = clock
         self._settings = settings
+        self._may_elect = may_elect
         self._leader_heard_s = clock.monotonic()
         self._round = PreVoteRound(round_s=settings.election_s_min, resend_s=settings.heartbeat_s)
         self._votes: set[NodeId] = set()
@@ -48,6 +52,9 @@ class Candidacy:
         if self._now_term is not None:
             self._now_term = None
             return True
+        log_term, log_index = self.log_end()
+        if not self._may_elect(log_index, log_term):
+            return False
         now, term = self._clock.monotonic(), self._core.term() + 1
         if self._round.due(
             now_s=now,
@@ -59,7 +66,6 @@ class Candidacy:
         ):
             return True
         if self._round.ask(now_s=now):
-            log_term, log_index = self.log_end()
             for peer in membership.connected_voters():
                 self._send(peer, m.PreVote(term, log_index, log_term))
         return False
@@ -99,7 +105,7 @@ class Candidacy:
             election_s_min=settings.election_s_min,
             leads_with_quorum=self._membership.leads_with_quorum(settings.election_s_min),
         )
-        if granted:
+        if granted and self._may_elect(message.last_index, message.last_term):
             self._send(peer, m.PreVoteOk(message.term))
 
     def on_pre_vote_ok(self, peer: NodeId, message: m.PreVoteOk) -> None:

@@ -88,11 +88,11 @@ _TEXTS: Final[Mapping[RefusalCode, str]] = {
     RefusalCode.NO_KNOWN_REASON: "it refuses, for a reason that only a newer sos knows: look at its log",
     RefusalCode.OTHER_KEY: "its cluster key is another one: give every node the same SOS_CLUSTER_KEY",
     RefusalCode.OTHER_VERSION: "it speaks another version of the node protocol: run one version of sos",
-    RefusalCode.SELF: "the address leads back to this node: correct the seed list",
+    RefusalCode.SELF: "the address leads back to this node: correct it in the seed list or the command",
     RefusalCode.DUPLICATE_IDENTITY: "two processes run with one identity: a data directory was copied; stop one of them",
     RefusalCode.SAME_NAME: "it carries this node's own name: give each node of a cluster a name of its own",
     RefusalCode.NAME_TAKEN: "two nodes carry this name: give each node of a cluster a name of its own",
-    RefusalCode.OTHER_NAME: "another node answers at this address: correct the seed list",
+    RefusalCode.OTHER_NAME: "another node answers at this address: correct name or address, in the seed list or the command",
     RefusalCode.OTHER_CLUSTER: "it belongs to another cluster: a node joins only with an empty data directory",
     RefusalCode.CLOCK_SKEW: "the clocks differ by more than 15 minutes: set them",
     RefusalCode.OLD_EPOCH: "it stayed behind a `sos recover` of this cluster: run that command there, too, if it names that "

@@ -71,6 +71,8 @@ class RaftNode:
         self.self_id = self_id
         self.wake: Callable[[], None] = _nothing
         self.wake_after: Callable[[float], None] = _ignore
+        # Asked with the last (index, term) of a log before this node campaigns with it, or grants it a pre-vote.
+        self.may_elect: Callable[[int, int], bool] = lambda _index, _term: True
         self.on_app: Callable[[NodeId, bytes], None] = _drop_app
         self.on_need_snapshot: Callable[[NodeId, int], None] = _drop_need
         self.room_bytes: Callable[[], int] = _unlimited  # free bytes of the disk; see RaftSettings
@@ -124,6 +126,7 @@ class RaftNode:
             recovered=recovered,
         )
         self._candidacy = Candidacy(
+            may_elect=lambda index, term: self.may_elect(index, term),
             core=core,
             log=log,
             membership=membership,

@@ -41,8 +41,8 @@ class Path:
 class Run:
     """One run of a path with one fault."""
 
-    def __init__(self, path: Path) -> None:
-        self.cluster = Cluster(1, nodes=path.nodes)
+    def __init__(self, path: Path, seed: int = 1) -> None:
+        self.cluster = Cluster(seed, nodes=path.nodes)
         self.machine = self.cluster.machines[path.node]
         self.stored: dict[str, str] = {}  # key -> ETag of what was acknowledged, "" for a delete
         self._number = 0

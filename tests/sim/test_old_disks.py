@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
+from contextlib import closing
+from dataclasses import replace
+
 import pytest
 
+from sos.settings import parse_address
+from tests.crash.calls import PATHS, Run
 from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
@@ -94,3 +100,70 @@ def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
             cluster.watch.check()
     finally:
         cluster.close()
+
+
+@pytest.mark.parametrize("starts", [0, 2])
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(seed: int, starts: int) -> None:
+    """P1, P16; scenario 61: one member never had it, one was put back, and the one that has it reaches only that one.
+
+    ``starts``: of the one that is put back, since its snapshot; with some it is refused by their number.
+    """
+    run = Run(PATHS["put"], seed)
+    cluster, world = run.cluster, run.cluster.world
+    knowing, old, behind = cluster.machines.values()
+    data = old.config.node.data
+    with listening(cluster), closing(cluster):
+        run.begin()
+        run.until(cluster.is_whole)
+        behind.kill()
+        old.kill()
+        snapshot = old.disk.clone()
+        shutil.copytree(data, f"{data}.snapshot")
+        for _ in range(1 + starts):
+            old.kill()
+            old.start()
+            world.run_for(3.0)
+        run.put("known to two", 100)
+        assert run.stored
+        world.run_for(1.0)
+        old.wipe()
+        shutil.rmtree(data)
+        shutil.move(f"{data}.snapshot", data)
+        old.disk, old.may_be_damaged, cluster.watch.is_static = snapshot, True, False
+        world.run_for(3.0)
+        cluster.streams.cut |= {(knowing.name, behind.name), (behind.name, knowing.name)}
+
+        behind.start()
+        world.run_for(2.0)
+        old.start()
+        world.run_for(0.3)  # they have met, and no election is due yet
+        assert knowing.core is not None
+        knowing.core.loop.pause()  # the others are first to ask for votes
+        world.run_for(1.5)
+
+        cluster.heal()
+        cluster.keep_up(lambda: 0.3)
+        run.until(cluster.is_whole)
+        run.check()
+
+
+def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
+    """The seed list of the accused has its old address, where nobody refuses it."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        _, (accuser, old) = _begin(cluster)
+        gone = "10.0.0.99:9300"
+        cluster.streams.listen(accuser.name, gone).close()
+        seeds = tuple(
+            replace(seed, address=parse_address(gone)) if seed.name == accuser.name else seed
+            for seed in old.config.node.seeds
+        )
+        old.kill()
+        old.config = replace(old.config, node=replace(old.config.node, seeds=seeds))
+        old.start()
+        cluster.world.run_for(6.0)
+
+        _accuse(accuser, old)
+
+        assert cluster.world.wait_for(lambda: not old.is_up, 20.0)

@@ -180,6 +180,7 @@ def test_who_does_not_come_is_told_why() -> None:
         (Change(action=Action.ADD, name="n4", address="10.0.0.2:7000"), "is the address of n2"),
         (Change(action=Action.ADD, name="n2", address="10.0.0.9:7000"), "sos member move n2"),
         (Change(action=Action.MOVE, name="n2", address="10.0.0.3:7000"), "is the address of n3"),
+        (Change(action=Action.MOVE, name="n2", address="10.0.0.3:7001"), "is the address of n3"),
         (Change(action=Action.MOVE, name="n9", address="10.0.0.9:7000"), "unknown member n9"),
         (_remove("n9"), "unknown member n9; members are n1, n2, n3"),
         (_replace("n9", "n4"), "unknown member n9"),
