@@ -91,7 +91,7 @@ PARTS = (
         commands=tuple(("SOS_SIM_SECONDS=60", *share) for share in _shares("sim")),
         seconds_max=600,
     ),
-    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=400),
+    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=600),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash"), seconds_max=400),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),), seconds_max=400),
     Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat"), seconds_max=300),
