@@ -5,7 +5,7 @@
     python3 scripts/check.py --list        the parts, with what each is for
 
 Needs nothing but Python 3.11+ and a package index: it makes its own environment from `requirements-dev.lock`.
-Three commands run at a time; what one prints appears when it has ended. Tests that break networks, disks and system
+Four commands run at a time; what one prints appears when it has ended. Tests that break networks, disks and system
 calls need root and some tools (installed where this runs as root on Debian); elsewhere they are skipped by name.
 """
 
@@ -24,10 +24,11 @@ from typing import IO
 
 from _environment import PYTHON, ROOT, install_debian_packages, run_inside, say
 
-# Nodes in tests wait more than they compute: three commands keep two cores busy.
-LANES = 3
+# Two lanes prefer commands that compute, one for each of two cores; two those whose nodes mostly wait for a timeout.
+LANES = 4
+WAITING_LANES = (2, 3)
 # A lane's test nodes take their ports here, so that two lanes never meet.
-LANE_PORTS = ("10000-17500", "17500-25000", "25000-32700")
+LANE_PORTS = ("10000-15500", "15500-21000", "21000-27000", "27000-32700")
 LIFE_SIGN_S = 30.0
 # What tests break networks, disks and system calls with, and the Debian packages that have it.
 TOOLS = {
@@ -50,6 +51,7 @@ class Part:
     purpose: str
     commands: tuple[tuple[str, ...], ...]
     seconds_max: int
+    mostly_waits: bool = False
 
 
 def _pytest(*paths: str) -> tuple[str, ...]:
@@ -91,7 +93,7 @@ PARTS = (
         commands=tuple(("SOS_SIM_SECONDS=60", *share) for share in _shares("sim")),
         seconds_max=600,
     ),
-    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=600),
+    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=600, mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash"), seconds_max=400),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),), seconds_max=400),
     Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat"), seconds_max=300),
@@ -168,7 +170,10 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
         while waiting or running:
             while waiting and len(running) < LANES:
                 lane = ({*range(LANES)} - {job.lane for job in running}).pop()
-                running.append(Job(*waiting.pop(0), lane))
+                fitting = (one for one in waiting if one[0].mostly_waits == (lane in WAITING_LANES))
+                chosen = next(fitting, waiting[0])
+                waiting.remove(chosen)
+                running.append(Job(*chosen, lane))
             for job in list(running):
                 passed = job.passed()
                 if passed is None:

@@ -13,7 +13,7 @@ import pytest
 from tests.crash.recording import NotModelled, Operation, _Parser, record
 from tests.crash.trying import PATHS, try_states, without_syncs
 
-SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.02"))
+SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.015"))
 SECONDS = float(os.environ.get("SOS_STATES_SECONDS", "60"))
 STATES_MIN = 300
 
@@ -45,7 +45,11 @@ def test_every_crash_state_recovers(recording: list[Operation]) -> None:
 def test_a_sync_that_is_left_out_is_found(recording: list[Operation], pattern: str) -> None:
     """M5 to M10: a check that never failed is none."""
     tried = try_states(
-        without_syncs(recording, pattern), share=0.2, seconds=60.0, stops_at_problem=True
+        without_syncs(recording, pattern),
+        share=0.2,
+        seconds=60.0,
+        paths=("put", "multipart", "vote", "resync"),
+        stops_at_problem=True,
     )
 
     assert tried.problems

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from itertools import count
 from math import inf
@@ -85,19 +86,31 @@ def writes_late(_: Handler) -> Handler:
 
 
 def lists_key_by_key(upstream: Handler) -> Handler:
-    """A page is read one key after the other, each as it is then."""
+    """A page is read one key after the other, each as it is then.
+
+    Writes come in between however busy the machine is: the page waits for them, and other pages of its folder do not.
+    """
+    written: dict[str, asyncio.Semaphore] = {}  # of the folders that are being read
 
     async def answer(request: Request) -> Response:
         prefix = request.query.get("prefix", "")
-        if request.method != "GET" or request.key or "/list-" not in prefix:
-            return await upstream(request)
+        if request.method != "GET" or request.key or "/list-" not in prefix or prefix in written:
+            response = await upstream(request)
+            if request.method == "PUT" and request.key[:-1] in written:
+                written[request.key[:-1]].release()
+            return response
+        writes = written[prefix] = asyncio.Semaphore(0)
         rows = b""
         for key in "abc":
             page = await upstream(replace(request, query={**request.query, "prefix": prefix + key}))
             rows += page.body.removeprefix(b"<ListBucketResult>").removesuffix(
                 b"</ListBucketResult>"
             )
-            await asyncio.sleep(0.01)
+            with suppress(TimeoutError):  # the others have gone on to another folder
+                async with asyncio.timeout(0.5):
+                    for _ in range(3):
+                        await writes.acquire()
+        del written[prefix]
         return Response(body=b"<ListBucketResult>%s</ListBucketResult>" % rows)
 
     return answer
