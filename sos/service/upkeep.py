@@ -117,11 +117,13 @@ class Upkeep:
         bad = await self._files.bad_copies()
         for start in range(0, len(bad), _PAGE):
             page = bad[start : start + _PAGE]
+            absent = set(await self._files.absent([copy.blob for copy in page]))
             # After a barrier: rows of yesterday may count copies that were lost since.
-            needless = await self._access.read(partial(self._needless, page))
+            needless = await self._access.read(partial(self._needless, page, absent))
             await self._files.remove_bad(needless)
 
-    def _needless(self, page: list[BadCopy], view: View) -> list[BadCopy]:
+    def _needless(self, page: list[BadCopy], absent: set[BlobId], view: View) -> list[BadCopy]:
+        state = self._access.link.state
         limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
         staying = {member.node for member in self._members.staying()}
         found = []
@@ -131,7 +133,9 @@ class Upkeep:
                 is_needed = copy.blob[:_INDEX_BYTES] >= limit
             else:
                 holders = staying.intersection(record.holders)
-                is_needed = len(holders) < self._access.link.state.write_quorum
+                if copy.blob in absent:  # the catalog may not have heard of the loss yet
+                    holders.discard(state.node)
+                is_needed = len(holders) < state.write_quorum
             if not is_needed:
                 found.append(copy)
         return found

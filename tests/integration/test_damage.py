@@ -113,15 +113,11 @@ def test_a_damaged_replica_is_answered_from_another_and_made_again(
     put_ok(cluster.nodes[0], key, body)
     wait_in_sync(cluster, node)
     path = blob_file(node, blob_of(node, key))
-    inode = path.stat().st_ino
     DAMAGES[name](path)
 
     _check_answers(node, key, body)
 
-    def is_new() -> bool:
-        return path.exists() and path.stat().st_ino != inode and _is_sound(node, key)
-
-    cluster.wait(is_new, "the replica is made again")
+    cluster.wait(lambda: _is_sound(node, key), "the replica is made again")
     put_away = [
         line
         for line in node.log_path.read_text().splitlines()

@@ -54,16 +54,17 @@ def _flip_last_byte(path: Path, size: int) -> None:
 
 
 def _is_put_away(node: TestNode, path: Path) -> bool:
-    return any((node.data / "blobs" / "quarantine").glob(f"*.{path.name}"))
+    """By the log: the file may leave the quarantine at once, since two others have good copies."""
+    lines = node.log_path.read_text().splitlines()
+    return any('"blob.quarantined"' in line and path.name in line for line in lines)
 
 
-def _is_made_again(node: TestNode, key: str, inode: int) -> bool:
-    path = blob_file(node, blob_of(node, key))
+def _is_made_again(node: TestNode, key: str) -> bool:
     try:
         check_sound(node, blob_of(node, key))
     except (FileNotFoundError, Corruption):
         return False
-    return path.stat().st_ino != inode
+    return True
 
 
 def test_a_gateway_killed_right_after_a_quarantine(cluster: Cluster) -> None:
@@ -74,7 +75,6 @@ def test_a_gateway_killed_right_after_a_quarantine(cluster: Cluster) -> None:
     assert get(node, key).body == body  # applied here, too
     wait_in_sync(cluster, node)
     path = blob_file(node, blob_of(node, key))
-    inode = path.stat().st_ino
     _flip_last_byte(path, size)
     gateway = node.children()["gateway-0"]
 
@@ -82,7 +82,7 @@ def test_a_gateway_killed_right_after_a_quarantine(cluster: Cluster) -> None:
     until(lambda: _is_put_away(node, path), "the bad copy is put away", 10)
     os.kill(gateway, signal.SIGKILL)
 
-    cluster.wait(lambda: _is_made_again(node, key, inode), "the replica is made again")
+    cluster.wait(lambda: _is_made_again(node, key), "the replica is made again")
     wait_in_sync(cluster, node)
     check_disk(node)
 
@@ -95,7 +95,6 @@ def test_a_quarantine_without_a_leader(cluster: Cluster) -> None:
     assert get(node, key).body == body  # applied here, too
     wait_in_sync(cluster, node)
     path = blob_file(node, blob_of(node, key))
-    inode = path.stat().st_ino
     _flip_last_byte(path, size)
     head = signed_head(
         Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY),
@@ -117,7 +116,7 @@ def test_a_quarantine_without_a_leader(cluster: Cluster) -> None:
         until(lambda: _is_put_away(node, path), "the bad copy is put away", 10)
         until(lambda: "service.holders.unreported" in node.log_tail(200), "a report failed", 20)
 
-    cluster.wait(lambda: _is_made_again(node, key, inode), "the replica is made again")
+    cluster.wait(lambda: _is_made_again(node, key), "the replica is made again")
     wait_in_sync(cluster, node)
     check_disk(node)
 

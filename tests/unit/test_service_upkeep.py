@@ -18,6 +18,8 @@ from sos.service.access import CatalogAccess
 from sos.service.members import MemberAddresses
 from sos.service.upkeep import Upkeep
 
+N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
+
 
 def blob(index: int, number: int = 0) -> BlobId:
     return BlobId(index.to_bytes(8, "big") + number.to_bytes(8, "big"))
@@ -32,7 +34,7 @@ class FakeCatalog:
     holders: tuple[NodeId, ...] = ()
     floor: int = 0
     link: SimpleNamespace = field(
-        default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2))
+        default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2, node=N1))
     )
 
     def peek(self, query: Callable[[Any], Any]) -> Any:
@@ -64,6 +66,9 @@ class FakeFiles:
     async def bad_copies(self) -> list[BadCopy]:
         return list(self.bad)
 
+    async def absent(self, names: list[BlobId]) -> list[BlobId]:
+        return [name for name in names if name not in self.here]
+
     async def remove_bad(self, copies: list[BadCopy]) -> None:
         self.bad = [copy for copy in self.bad if copy not in copies]
 
@@ -79,9 +84,6 @@ class FakeFiles:
     async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
         self.scans += after is None
         return sorted(b for b in self.here if after is None or b > after)[:limit]
-
-
-N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
 
 
 class Members:
@@ -225,3 +227,17 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     bed.clock.advance(601)
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [young]
+
+
+def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
+    """P7: the catalog still names this node as a holder if its gateway died before the report."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == [copy]
+
+    bed.files.here = {copy.blob}
+    bed.clock.advance(601)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == []
