@@ -89,11 +89,11 @@ class Peers:
     def have_applied_more(self, members: Collection[str], *, index: int, term: int) -> bool:
         """Whether one of ``members`` said a moment ago that it applied entries which a log with this end lacks.
 
-        A log of a later term than that member's is another history: it is too late to keep that from beginning.
+        Terms first (Raft dissertation 3.6.1): a deposed leader's log may be longer, and lack them all the same.
         """
         now = self._clock.monotonic()
         return any(
-            index < end.applied_index and term <= end.last_term
+            (term, index) < (end.applied_term, end.applied_index)
             for peer, (at, end) in self._log_ends.items()
             if peer in members and now - at <= _FRESH_S
         )

@@ -341,7 +341,7 @@ class Member:
         if self._is_closed:
             return
         # Before anything else: a node whose disk was put back must not vote.
-        self.raft.send_app(peer, encode_log_end(*self.raft.log_end, self.raft.applied_index))
+        self.raft.send_app(peer, encode_log_end(self.raft.log_end, self.raft.last_applied))
         self.raft.on_connected(peer)
         self.push_state()
 

@@ -113,21 +113,22 @@ def encode_clock(wall_ms: int) -> bytes:
 
 
 class LogEnd(NamedTuple):
-    """The last durable entry of a node's log, and up to where it has applied that; an older release tells 0 of the latter."""
+    """The last durable entry of a node's log, and the last that it applied; an older release tells nothing of the latter."""
 
     last_index: int
     last_term: int
     applied_index: int = 0
+    applied_term: int = 0
 
 
-def encode_log_end(index: int, term: int, applied_index: int) -> bytes:
-    """First of all on a new connection, then twice a second."""
-    return pack([int(AppKind.LOG_END), index, term, min(applied_index, index)])
+def encode_log_end(last: tuple[int, int], applied: tuple[int, int]) -> bytes:
+    """Each as (index, term). First of all on a new connection, then twice a second."""
+    return pack([int(AppKind.LOG_END), *last, *applied])
 
 
 def check_log_end(fields: Sequence[Any]) -> LogEnd:
     """Raises: AppRefused."""
-    kinds = (int, int, int) if len(fields) > 2 else (int, int)
+    kinds = (int,) * (4 if len(fields) >= 4 else 2)
     return LogEnd(*known_fields(fields, kinds, "the end of a log"))
 
 

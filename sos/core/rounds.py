@@ -70,7 +70,7 @@ class Rounds:
             messages.encode_report(report),
             messages.encode_disk(disk),
             messages.encode_clock(wall_ms),
-            messages.encode_log_end(*node.raft.log_end, node.raft.applied_index),
+            messages.encode_log_end(node.raft.log_end, node.raft.last_applied),
         )
         connected = node.connected()
         for peer in connected:

@@ -198,6 +198,11 @@ class RaftNode:
         return self._core.applied_index()
 
     @property
+    def last_applied(self) -> tuple[int, int]:
+        """(index, term) of the last entry that the state machine has."""
+        return self._machine.applied()
+
+    @property
     def log_end(self) -> tuple[int, int]:
         """(index, term) of the last durable entry of this node's log."""
         index = self._log.synced_index

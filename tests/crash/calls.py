@@ -7,13 +7,17 @@ among the calls (``test_disk_faults.py`` has these).
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from sos.blob.layout import FAN_OUT
+from sos.catalog.answers import Rejection
 from sos.catalog.model import AccessKeyId, Stored, StoredHeaders, WriteCondition
+from sos.errors import Unavailable
 from sos.gateway import UseCases
-from sos.service.requests import Found, PutRequest, Target
+from sos.service.requests import PutRequest, Target
 from tests.crash.uploads import upload
 from tests.faults.simdisk import ANY_CHANGE
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
@@ -86,14 +90,21 @@ class Run:
     def check(self) -> None:
         """Everything acknowledged is there."""
         for key, etag in self.stored.items():
-            target = _target(key)
+            got = self.ask(partial(_read, key))
+            if got is None or isinstance(got, Unavailable):  # the one fault may strike only now
+                self.until(self.cluster.is_whole)
+                got = self.ask(partial(_read, key))
+            assert got == etag, f"P1: {key} is {got!r}, {etag or 'a delete'} was acknowledged"
 
-            def find(cases: UseCases, target: Target = target) -> Any:
-                return cases.objects.find(target, with_body=True)
 
-            found = self.ask(find)
-            got = found.record.etag if isinstance(found, Found) else ""
-            assert got == etag, f"P1: {key} is {found}, {etag or 'a delete'} was acknowledged"
+async def _read(key: str, cases: UseCases) -> str | Rejection:
+    """The ETag of an object that can be read to its end, by its bytes unless it has parts; empty if there is none."""
+    found = await cases.objects.find(_target(key), with_body=True)
+    if isinstance(found, Rejection):
+        return "" if found is Rejection.NO_SUCH_KEY else found
+    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+        data = b"".join([bytes(chunk) async for chunk in chunks])
+    return found.record.etag if "-" in found.record.etag else etag_of(data)
 
 
 def _target(key: str) -> Target:

@@ -45,3 +45,19 @@ def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
     """P1, P12; scenario 2: at each call of a PUT whose other copies are sent long before they are durable."""
     for call in sample("put_ahead", 128):
         run_path("put_ahead", call, "power")
+
+
+def test_lost_bytes_are_noticed() -> None:
+    """The control: a row in the catalog is not enough."""
+    run = Run(PATHS["put"])
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("blob", 20_000)
+        run.until(run.cluster.is_whole)
+        for disk in (machine.disk for machine in run.cluster.machines.values()):
+            for path in list(disk.names):
+                if "/blobs/" in path and not disk.is_directory(path) and disk.size(path) >= 20_000:
+                    disk.unlink(path)
+
+        with pytest.raises(AssertionError, match="P1"):
+            run.check()

@@ -5,12 +5,16 @@ from __future__ import annotations
 import shutil
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
+from typing import Any
 
 import pytest
 
+from sos.catalog.model import AccessKeyId
+from sos.gateway import UseCases
 from sos.settings import parse_address
 from tests.crash.calls import PATHS, Run
-from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
 from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
 
@@ -102,22 +106,43 @@ def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
         cluster.close()
 
 
-@pytest.mark.parametrize("starts", [0, 2])
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(seed: int, starts: int) -> None:
+def _create(name: str, cases: UseCases) -> Any:
+    return cases.buckets.create(AccessKeyId(ACCESS_KEY), name)
+
+
+def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:
+    """``leader`` ends with entries that nobody else has."""
+    cluster.world.run_for(1.0)
+    cluster.streams.cut |= {(leader.name, name) for name in cluster.machines if name != leader.name}
+    for number in range(count):
+        cluster.call(partial(_create, f"tail-{number}"), leader.gateways[0])
+        cluster.world.run_for(0.01)
+    for machine in cluster.machines.values():
+        machine.kill()  # or what is on its way would still arrive
+    cluster.streams.cut.clear()
+
+
+@pytest.mark.parametrize(("starts", "tail"), [(0, 0), (2, 0), (0, 40)])
+@pytest.mark.parametrize("seed", [1, 2])
+def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
+    seed: int, starts: int, tail: int
+) -> None:
     """P1, P16; scenario 61: one member never had it, one was put back, and the one that has it reaches only that one.
 
     ``starts``: of the one that is put back, since its snapshot; with some it is refused by their number.
+    ``tail``: writes that were never committed make the log of the one that never had it the longest.
     """
     run = Run(PATHS["put"], seed)
     cluster, world = run.cluster, run.cluster.world
-    knowing, old, behind = cluster.machines.values()
-    data = old.config.node.data
     with listening(cluster), closing(cluster):
         run.begin()
         run.until(cluster.is_whole)
-        behind.kill()
-        old.kill()
+        behind = cluster.leader()
+        assert behind is not None
+        knowing, old = (one for one in cluster.machines.values() if one is not behind)
+        data = old.config.node.data
+        _propose_in_vain(cluster, behind, tail)
+        knowing.start()
         snapshot = old.disk.clone()
         shutil.copytree(data, f"{data}.snapshot")
         for _ in range(1 + starts):
