@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import signal
 import ssl
@@ -36,6 +37,7 @@ from sos.prove.words import (
     headline,
     is_breach,
     limits,
+    not_served,
     title_of,
     verdict_on,
 )
@@ -151,6 +153,8 @@ def prove(
         raise click.UsageError("give the endpoints of one store, or --local")
     if (faults and not local) or (bucket and local):
         raise click.UsageError("--fault goes with --local, and --bucket with endpoints")
+    if not math.isfinite(minutes + rate):
+        raise click.UsageError("--minutes and --rate take finite numbers")
     files = [path for path in (json_file, html_file) if path is not None]
     cluster = None
     if local:
@@ -351,6 +355,8 @@ def _print(console: Console, report: Report) -> None:
     console.print(Text(basis(report), "dim"), soft_wrap=True)
     if report.faults:
         console.print(Text(broken_meanwhile(report), "dim"), soft_wrap=True)
+    for text in not_served(report):
+        console.print(Text(text, "dim" if report.faults else "yellow"), soft_wrap=True)
     reasons = {ruling.reason for ruling in report.rulings}
     if len(reasons) == 1 and any(reasons):
         console.print(Text(f"Nothing could be judged: {reasons.pop()}"), soft_wrap=True)

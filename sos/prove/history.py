@@ -62,6 +62,7 @@ class Op:
     choices: tuple[str, ...] = ()
     client: str = ""
     at_rest: bool = False  # read when nobody had written for a while
+    is_absent_ok: bool = False  # a conditional DELETE may also succeed where there is no object
     is_doubtful: bool = (
         False  # perhaps not the store's own answer: counts only where no other contradicts it
     )

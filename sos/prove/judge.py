@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
-from sos.prove.history import NONE, READS, WRITES, Kind, Op, groups
+from sos.prove.history import NONE, WRITES, Kind, Op, groups
 from sos.prove.linearizability import Undecided, find_culprit
 from sos.prove.load import Tally
 from sos.prove.model import REFUSALS
@@ -17,6 +17,7 @@ from sos.prove.properties import (
     NEEDS,
     WORDS,
     Property,
+    breaks_more,
     breaks_only_extras,
     decisions,
     find_broken,
@@ -30,8 +31,9 @@ from sos.prove.shortest import Violation, shortest
 
 # Fewer answers than this are an anecdote.
 ANSWERS_MIN = 10
-# Groups that are taken apart to find the lie; the others are only counted.
+# Groups that are taken apart to find the lie; after them only those that the lies found so far do not explain.
 _SUSPECTS_MAX = 20
+_TAKEN_APART_MAX = 60  # in all: each may take seconds
 _TRIES_MAX = 20_000  # whether refused writes explain something: there may be many
 _MIXED_MAX = 3  # of those that break nothing but extras, and only the same ones
 # The requests, with their condition, that a property needs an answer to.
@@ -55,9 +57,10 @@ _ASKED: dict[Property, tuple[tuple[Kind, str], ...]] = {
 _REFUSABLE = (
     Property.CREATE, Property.SWAP, Property.CONDITIONAL_DELETE, Property.COPY, Property.MULTIPART,
 )  # fmt: skip
-_INDISPENSABLE = frozenset(
-    {Property.KEPT, Property.DELETED, Property.GET}
-)  # without them it is no store
+# Without them it is no store.
+_INDISPENSABLE = frozenset({Property.KEPT, Property.DELETED, Property.GET, Property.ETAG})
+# Refusals and "not there" alone say too little of these.
+_MUST_SUCCEED = frozenset(_ASKED) - {Property.DELETED, Property.ETAG}
 
 
 class Verdict(Enum):
@@ -93,7 +96,7 @@ class Judge:
     """Takes cells that have come to rest. ``take`` and ``rule`` may take seconds: call them off the event loop."""
 
     answers: Counter[Property] = field(default_factory=Counter)  # that decide it
-    successes: Counter[Property] = field(default_factory=Counter)  # of them
+    successes: Counter[Property] = field(default_factory=Counter)  # of them: no refusal, no 404
     # By endpoint: GETs that could be judged, and acknowledged PUTs.
     heard: Counter[tuple[str, Kind]] = field(default_factory=Counter)
     keys: int = 0
@@ -102,6 +105,7 @@ class Judge:
     unread: set[tuple[Property, str]] = field(default_factory=set)  # with the key
     joined: int = 0  # uploads of several parts whose object was read
     unexplained: int = 0  # groups that no order explains
+    unexamined: int = 0  # of them: they break more than is known, and were not taken apart
     _direct: list[tuple[Property, Finding]] = field(default_factory=list)
     _suspects: list[list[Op]] = field(default_factory=list)
     _mixed: list[list[Op]] = field(default_factory=list)  # these break nothing but extras
@@ -138,7 +142,7 @@ class Judge:
                 is_one_more = len(alike) < _MIXED_MAX
             else:
                 is_one_more = len(self._suspects) < _SUSPECTS_MAX
-            if is_one_more:
+            if is_one_more or self._is_news(group):
                 (self._mixed if is_mixed else self._suspects).append(group)
                 self._count(group, self._take_apart(group, self._liars()))
             elif is_mixed:
@@ -158,6 +162,18 @@ class Judge:
                 self._take_apart(group, liars)
         return [self._rule_on(one, tally) for one in Property]
 
+    def _is_news(self, group: list[Op]) -> bool:
+        """Whether ``group`` shows a further lie, and there is time left to find out which."""
+        try:
+            if not breaks_more(group, frozenset(one for one, _ in self._found)):
+                return False
+        except Undecided:
+            self.undecided += 1
+            return False
+        has_time = len(self._suspects) + len(self._mixed) < _TAKEN_APART_MAX
+        self.unexamined += not has_time
+        return has_time
+
     def _count(self, group: list[Op], believed: set[Property]) -> None:
         """Answers about keys that nobody could write, or nobody could read, say nothing."""
         if not any(op.kind in WRITES and op.value and op.answer == "ok" for op in group):
@@ -168,7 +184,7 @@ class Judge:
                 self.heard[op.node, Kind.GET] += bool(decided & believed)
             if Property.MULTIPART in decided & believed and len(op.parts) > 1:
                 self.joined += 1
-            if op.kind in READS or op.answer not in REFUSALS:
+            if op.listed or (op.answer is not None and op.answer not in REFUSALS):
                 self.successes.update(decided & believed)
 
     def _take_apart(self, group: list[Op], liars: frozenset[Property]) -> set[Property]:
@@ -253,8 +269,15 @@ class Judge:
         self._count(certain, set(Property))
         return True
 
-    def _doubt_on(self, one: Property) -> str:
-        """What was not seen, however many answers there are; empty if nothing is missing."""
+    def _doubt_on(self, one: Property, *, has_failed: bool) -> str:
+        """What was not seen, however many answers there are; empty if nothing is missing.
+
+        ``has_failed``: some of its requests were not served.
+        """
+        if self.unexamined:
+            return f"{self.unexamined} broken histories were not taken apart"
+        if has_failed and one in _MUST_SUCCEED and self.answers[one] and not self.successes[one]:
+            return "it never succeeded"
         unread = sum(own is one for own, _ in self.unread)
         if unread:
             return f"{unread} keys could not be read at the end"
@@ -287,7 +310,7 @@ class Judge:
         ):  # fmt: skip
             reason = "nothing is supported that could be refused"
             return Ruling(property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason)
-        doubt = self._doubt_on(one)
+        doubt = self._doubt_on(one, has_failed=bool(reasons))
         if answers >= ANSWERS_MIN and not doubt:
             return Ruling(property=one, verdict=Verdict.HELD, answers=answers)
         if needed in self.broken():

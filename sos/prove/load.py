@@ -95,6 +95,8 @@ class Client:
         """``condition``: "" or an ETag."""
         kind = Kind.CONDITIONAL_DELETE if condition else Kind.DELETE
         op = self._call(self.next_id(), kind, key, condition=condition)
+        # General purpose buckets say 404 then, directory buckets 204 (S3 API: DeleteObject, If-Match).
+        op = replace(op, is_absent_ok=bool(condition))
         return await self._send(cell, op, lambda: self.store.delete(key, _headers(condition)))
 
     async def copy(self, cell: Cell, source: str, key: str) -> Outcome:

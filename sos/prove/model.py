@@ -53,7 +53,8 @@ def step_for(op: Op, index: Mapping[str, int]) -> Step:
     if op.returned is None:
         return lambda s: _put(s, at, value) if verdict(op.condition, s[at]) == "ok" else s
     if op.answer == "ok":
-        return lambda s: _put(s, at, value) if verdict(op.condition, s[at]) == "ok" else None
+        fitting = ("ok", "404") if op.is_absent_ok else ("ok",)
+        return lambda s: _put(s, at, value) if verdict(op.condition, s[at]) in fitting else None
     if op.answer == UNMET:
         return lambda s: s if verdict(op.condition, s[at]) != "ok" else None
     return lambda s: s if verdict(op.condition, s[at]) == op.answer else None

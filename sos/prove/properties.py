@@ -223,6 +223,12 @@ def breaks_only_extras(group: list[Op]) -> bool:
     return find_culprit(list(_weaken(group, set(Property) - EXTRAS, frozenset()))) is None
 
 
+def breaks_more(group: list[Op], broken: frozenset[Property]) -> bool:
+    """Whether no order explains a history even if all that is known to be broken is not believed. Raises: Undecided."""
+    believed = {one for one in Property if broken.isdisjoint({one, NEEDS.get(one)})}
+    return find_culprit(list(_weaken(group, believed, broken))) is not None
+
+
 def contradicts_writes(ops: list[Op]) -> bool:
     """Whether what was read when all was quiet does not fit to what was acknowledged."""
     history = list(_weaken(ops, {*_BY_THEMSELVES, *_WRITTEN}, frozenset()))

@@ -88,3 +88,13 @@ def reason_rows(report: Report) -> list[tuple[str, int]]:
     for (_, _, reason), count in report.tally.reasons.items():
         reasons[reason] += count
     return reasons.most_common(8)
+
+
+def not_served(report: Report) -> list[str]:
+    """A line for each endpoint that failed requests: the verdicts rest on the other answers."""
+    return [
+        f"Not served by {name}: "
+        + ", ".join(f"{why} ({count:,})" for why, count in reasons.most_common(3))
+        for name, reasons in sorted(report.tally.troubles.items())
+        if reasons
+    ]

@@ -41,6 +41,8 @@ def effect(state: dict[str, str], op: Op) -> tuple[Seen, ...]:
             state[op.key] = op.value
         else:
             state.pop(op.key, None)
+    if answer == "404" and op.is_absent_ok:
+        return (answer, UNMET, "ok")
     return (answer,) if answer == "ok" else (answer, UNMET)
 
 
@@ -137,6 +139,8 @@ def small(r: random.Random) -> list[Op]:
         op = draw(r, n, keys, r.choice(kinds), value)
         if op.kind is Kind.PUT and r.random() < 0.1:
             op = replace(op, value="", choices=(value(), value()))
+        if op.kind is Kind.CONDITIONAL_DELETE:
+            op = replace(op, is_absent_ok=r.random() < 0.5)
         called = r.randint(0, 20) + n * 0.001
         returned = called + r.randint(1, 8) + 0.5 if r.random() > 0.3 else None
         answer, listed = _drawn_answer(r, op, value)

@@ -22,7 +22,7 @@ import pytest
 
 from sos.cli.prove import prove
 from sos.prove.run import Report, Run
-from tests.prove import liars
+from tests.prove import liars, troubled
 from tests.prove.memory_store import Handler, MemoryStore, Request, Response, Server, refusal
 from tests.unreached import Unreached
 
@@ -287,3 +287,20 @@ def test_wrong_use_is_told(arguments: list[str], told: str) -> None:
     """Before anything is asked."""
     with pytest.raises(click.UsageError, match=told):
         prove.main([*arguments, "--access-key", "a", "--secret-key", "b"], standalone_mode=False)
+
+
+def test_what_an_endpoint_refused_is_told() -> None:
+    """The other one's answers may be enough for every verdict."""
+    store = MemoryStore()
+
+    with _served(store) as good, _served(troubled.knows_no_conditions(store)) as bad:
+        output, _ = _start(good, bad, "--minutes", "0.05").communicate(timeout=_DEADLINE_S)
+
+    assert f"Not served by {bad}: 501 NotImplemented" in output
+
+
+def test_the_load_always_has_a_bound() -> None:
+    """No comparison with "nan" fails."""
+    _, errors = _start("http://127.0.0.1:1", "--rate", "nan").communicate(timeout=_DEADLINE_S)
+
+    assert "finite numbers" in errors

@@ -87,6 +87,7 @@ CASES = {
         trouble=troubled.takes_only_small_bodies, verdict=Verdict.INCONCLUSIVE,
         reason="no upload of two parts could be judged: 413", untold=frozenset({Property.MULTIPART}),
     ),
+    "204 for what is absent": Case(trouble=troubled.deletes_what_is_absent, verdict=Verdict.HELD, reason=""),
     "weak ETags": Case(trouble=troubled.weakens_etags, verdict=Verdict.HELD, reason=""),
     "short pages": Case(trouble=troubled.lists_short_pages, verdict=Verdict.HELD, reason=""),
     "no parts of closed uploads": Case(

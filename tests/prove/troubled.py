@@ -270,3 +270,14 @@ def cannot_read_a_third(upstream: Handler) -> Handler:
         return await upstream(request)
 
     return answer
+
+
+def deletes_what_is_absent(upstream: Handler) -> Handler:
+    """Whatever the condition, as directory buckets do (S3 API: DeleteObject, If-Match)."""
+
+    async def answer(request: Request) -> Response:
+        response = await upstream(request)
+        is_absent = response.status == 404 and "if-match" in request.headers
+        return Response(status=204) if request.method == "DELETE" and is_absent else response
+
+    return answer
