@@ -96,8 +96,8 @@ PARTS = (
     Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=600, mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash"), seconds_max=400),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),), seconds_max=400),
-    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat"), seconds_max=300),
     Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove"), seconds_max=240),
+    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat"), seconds_max=300),
     Part(name="hostile", purpose="raw sockets and strangers", commands=_shares("hostile"), seconds_max=300),
     Part(name="property", purpose="hypothesis", commands=_shares("property"), seconds_max=240),
     Part(

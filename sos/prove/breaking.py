@@ -94,6 +94,9 @@ class Breaker:
         return code == 0
 
     async def _cut_off(self, node: LocalNode) -> bool:
+        """Each second time the leader: alone, it has the most to lie about."""
+        if self.hits["cut-off"] % 2 == 0:
+            node = await self._cluster.leader() or node
         return await self._cut(self._cluster.links.isolate(node.name))
 
     async def _cut_one_way(self, node: LocalNode) -> bool:

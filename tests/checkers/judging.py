@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.checkers import linearizability, witness
 from tests.checkers.history import Kind, Op
+from tests.checkers.one_order import finds_order
 
 
 def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
@@ -14,6 +15,8 @@ def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
     for group, culprit in report.violations:
         yield "P6" if culprit.kind is Kind.LIST else "P2", linearizability.explain(group, culprit)
     for group in report.undecided:
+        if finds_order(group):
+            continue
         keys = sorted({key for op in group for key in op.touched()})
         yield "load", f"{len(group)} operations on {', '.join(keys[:5])} are too hard to judge"
     for problem in witness.freshness(ops):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from functools import partial
 
 import pytest
@@ -10,7 +11,14 @@ from sos.prove import linearizability as checker
 from tests.checkers import linearizability, witness
 from tests.checkers.history import Kind, Op
 from tests.checkers.judging import judge
-from tests.checkers.random_history import compare_with_brute_force, correct_store, liars
+from tests.checkers.one_order import finds_order
+from tests.checkers.random_history import (
+    brute,
+    compare_with_brute_force,
+    correct_store,
+    liars,
+    small,
+)
 
 
 def test_the_checker_agrees_with_brute_force() -> None:
@@ -42,7 +50,7 @@ def test_planted_lies_are_found() -> None:
 
 
 def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """faults.md 2.4: too many orders to try is a failure of the load, and never counts as held."""
+    """faults.md 2.4: too many orders to try is a failure of the load, unless one is found that explains all."""
     few = partial(checker.find_culprit, expansions_max=20)
     monkeypatch.setattr(checker, "find_culprit", few)
     ops = [
@@ -50,5 +58,15 @@ def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> N
         for n in range(9)
     ]
     ops.append(Op(id=9, kind=Kind.GET, key="k", called=10.0, returned=11.0, answer="v4"))
+    assert list(judge(ops)) == []
 
+    ops.append(Op(id=10, kind=Kind.GET, key="k", called=12.0, returned=13.0, answer="v5"))
     assert [promise for promise, _ in judge(ops)] == ["load"]
+
+
+def test_an_order_is_found_where_brute_force_finds_one() -> None:
+    """And nowhere else: it has the last word on what the checker gave up."""
+    draw = random.Random(2)
+    for _ in range(4_000):
+        ops = small(draw)
+        assert finds_order(ops) == brute({}, ops), ops
