@@ -448,7 +448,7 @@ MUTANTS: Final = (
         "            return current\n"
         "        versioning = self._bucket.versioning\n",
         "unit/test_catalog_rules.py::test_the_later_entry_wins_whatever_the_clocks_say",
-        _NODES,
+        "sim/test_directed.py::test_the_later_put_wins_after_the_clocks_went_back",
         "integration/test_clocks.py::test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures",
     ),
     _mutant(
@@ -495,7 +495,7 @@ MUTANTS: Final = (
         "            is_definite = not operation.was_unknown and not operation.is_flying\n",
         "            is_definite = True\n",
         "integration/test_link.py",
-        _NODES,
+        "sim/test_directed.py::test_a_write_whose_answer_is_lost_is_not_called_refused",
     ),
     _mutant(
         "M36",

@@ -11,7 +11,7 @@ import pytest
 
 from sos.blob.layout import blob_path
 from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
-from sos.errors import EXIT_DAMAGE
+from sos.errors import EXIT_DAMAGE, OutcomeUnknown
 from sos.gateway import UseCases
 from sos.limits import MIB
 from sos.service.requests import CopyRequest, Found, PutRequest, Target
@@ -175,3 +175,32 @@ def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
         is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]
         assert not is_refused, "its log and its catalog do not fit together"
         run.until(run.cluster.is_whole)
+
+
+def test_the_later_put_wins_after_the_clocks_went_back(run: Run) -> None:
+    """P2, P8."""
+    _store(run, b"first")
+    for machine in run.cluster.machines.values():
+        machine.clock.wall_offset_ms = -600_000
+
+    assert _store(run, b"second").record.etag == etag_of(b"second")
+
+
+def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
+    """P3: the follower that took it hears nothing more from the moment that the leader has it."""
+    cluster, leader = run.cluster, run.cluster.leader()
+    assert leader is not None
+    assert leader.member is not None
+    run.until(cluster.is_whole)
+    deaf = next(one for one in cluster.machines.values() if one is not leader)
+    raft, before = leader.member.raft, leader.member.raft.log_end
+    answers = cluster.call(partial(_put, b"small"), deaf.gateways[0])
+    assert cluster.world.wait_for(lambda: raft.log_end != before, 5.0, step_s=0.0001)
+    cluster.streams.cut |= {(name, deaf.name) for name in cluster.machines if name != deaf.name}
+
+    run.until(lambda: bool(answers))
+
+    cluster.heal()
+    run.until(cluster.is_whole)
+    assert run.ask(_find).record.etag == etag_of(b"small")
+    assert isinstance(answers[0], OutcomeUnknown)
