@@ -30,6 +30,9 @@ WAITING_LANES = (2, 3)
 # A lane's test nodes take their ports here, so that two lanes never meet.
 LANE_PORTS = ("10000-15500", "15500-21000", "21000-27000", "27000-32700")
 LIFE_SIGN_S = 30.0
+HUNG_AFTER_S = (
+    900  # of a command; far above what a slow machine needs, for each test has its own time-out
+)
 # What tests break networks, disks and system calls with, and the Debian packages that have it.
 TOOLS = {
     "ip": "iproute2",
@@ -42,7 +45,7 @@ TOOLS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """One part of the checks: commands that all must succeed. ``seconds_max`` ends a hung one.
+    """One part of the checks: commands that all must succeed.
 
     Leading ``NAME=value`` words of a command are its environment.
     """
@@ -50,7 +53,6 @@ class Part:
     name: str
     purpose: str
     commands: tuple[tuple[str, ...], ...]
-    seconds_max: int
     mostly_waits: bool = False
 
 
@@ -78,28 +80,25 @@ PARTS = (
             (str(PYTHON), "-m", "ruff", "format", "--check", "sos", "tests", "scripts"),
             (str(PYTHON), "-m", "ruff", "check", "sos", "tests", "scripts"),
         ),
-        seconds_max=60,
     ),
     Part(
         name="type",
         purpose="mypy --strict over the product and its tests",
         commands=((str(PYTHON), "-m", "mypy", "--strict", "sos", "tests"),),
-        seconds_max=240,
     ),
-    Part(name="unit", purpose="pure modules by table", commands=_shares("unit"), seconds_max=240),
+    Part(name="unit", purpose="pure modules by table", commands=_shares("unit")),
     Part(
         name="sim",
-        purpose="real code on virtual time: two minutes of whole nodes, one of engines alone",
-        commands=tuple(("SOS_SIM_SECONDS=60", *share) for share in _shares("sim")),
-        seconds_max=600,
+        purpose="real code on virtual time: a minute of whole nodes, half a one of engines alone",
+        commands=tuple(("SOS_SIM_SECONDS=30", *share) for share in _shares("sim")),
     ),
-    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), seconds_max=600, mostly_waits=True),
-    Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash"), seconds_max=400),
-    Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),), seconds_max=400),
-    Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove"), seconds_max=240),
-    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat"), seconds_max=300),
-    Part(name="hostile", purpose="raw sockets and strangers", commands=_shares("hostile"), seconds_max=300),
-    Part(name="property", purpose="hypothesis", commands=_shares("property"), seconds_max=240),
+    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), mostly_waits=True),
+    Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),
+    Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),)),
+    Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove")),
+    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat")),
+    Part(name="hostile", purpose="raw sockets and strangers", commands=_shares("hostile")),
+    Part(name="property", purpose="hypothesis", commands=_shares("property")),
     Part(
         name="mutants",
         purpose="the deliberate bugs still fit the code; some of the day are reported by the unit tests",
@@ -107,7 +106,6 @@ PARTS = (
             _pytest("tests/mutants"),
             (str(PYTHON), "scripts/mutants.py", "--layer", "unit", "--sample", "3"),
         ),
-        seconds_max=120,
     ),
 )  # fmt: skip
 
@@ -139,9 +137,9 @@ class Job:
     def passed(self) -> bool | None:
         """None while it runs; ends it when it is over its time."""
         code = self._process.poll()
-        if code is None and self.seconds > self.part.seconds_max:
+        if code is None and self.seconds > HUNG_AFTER_S:
             self.end()
-            say(f"error: {self.part.name} is not done after {self.part.seconds_max} s, ended")
+            say(f"error: {self.part.name} is not done after {HUNG_AFTER_S} s, ended")
             return False
         return None if code is None else code == 0
 

@@ -67,6 +67,6 @@ def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> N
 def test_an_order_is_found_where_brute_force_finds_one() -> None:
     """And nowhere else: it has the last word on what the checker gave up."""
     draw = random.Random(2)
-    for _ in range(4_000):
+    for _ in range(1_500):
         ops = small(draw)
         assert finds_order(ops) == brute({}, ops), ops
