@@ -25,6 +25,7 @@ from sos.catalog.model import BlobId, BlobRecord
 from sos.catalog.reader import CatalogReader
 from sos.catalog.views import View
 from sos.disk import SystemDisk
+from sos.errors import Corruption
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.load.client import Credentials, signed_head
 from tests.unreached import Unreached
@@ -182,6 +183,22 @@ def check_sound(node: TestNode, blob: BlobId) -> None:
         opened.verify_all()
     finally:
         opened.close()
+
+
+def is_sound(node: TestNode, key: str) -> bool:
+    """Whether the node has a replica of ``key`` that passes its checks."""
+    blob = blob_of(node, key)
+    try:
+        check_sound(node, blob)
+    except (FileNotFoundError, Corruption):
+        return False
+    return True
+
+
+def times_quarantined(node: TestNode, path: Path) -> int:
+    """By the log: the file may leave the quarantine at once where a write quorum has good copies."""
+    lines = node.log_path.read_text().splitlines()
+    return sum('"blob.quarantined"' in line and path.name in line for line in lines)
 
 
 def pulled_blobs(node: TestNode) -> int:

@@ -12,7 +12,6 @@ import pytest
 
 from sos.blob.format import FOOTER_BYTES
 from sos.catalog import keys
-from sos.errors import Corruption
 from tests.compat.raw import Credentials, RawClient
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
@@ -23,12 +22,13 @@ from tests.integration.stores import (
     blob_of,
     catalog_view,
     check_all,
-    check_sound,
     content,
     get,
     get_settled,
+    is_sound,
     make_bucket,
     put_ok,
+    times_quarantined,
     until,
     wait_in_sync,
 )
@@ -94,15 +94,6 @@ def _cut(body: bytes, byte_range: str) -> bytes:
     return body[int(first) : int(last) + 1 if last else None]
 
 
-def _is_sound(node: TestNode, key: str) -> bool:
-    blob = blob_of(node, key)
-    try:
-        check_sound(node, blob)
-    except (FileNotFoundError, Corruption):
-        return False
-    return True
-
-
 @pytest.mark.parametrize("name", DAMAGES)
 def test_a_damaged_replica_is_answered_from_another_and_made_again(
     cluster: Cluster, name: str
@@ -117,13 +108,8 @@ def test_a_damaged_replica_is_answered_from_another_and_made_again(
 
     _check_answers(node, key, body)
 
-    cluster.wait(lambda: _is_sound(node, key), "the replica is made again")
-    put_away = [
-        line
-        for line in node.log_path.read_text().splitlines()
-        if '"blob.quarantined"' in line and path.name in line
-    ]
-    assert len(put_away) == (0 if name == "deleted" else 1)
+    cluster.wait(lambda: is_sound(node, key), "the replica is made again")
+    assert times_quarantined(node, path) == (0 if name == "deleted" else 1)
     wait_in_sync(cluster, node)
     _check_answers(node, key, body)
 
@@ -146,7 +132,7 @@ def test_two_replicas_swapped_with_each_other(cluster: Cluster) -> None:
     cluster.wait(
         lambda: (
             all(path.exists() for path in (first, second))
-            and all(_is_sound(node, key) for key in bodies)
+            and all(is_sound(node, key) for key in bodies)
         ),
         "both replicas are made again",
     )
@@ -161,7 +147,7 @@ def test_a_small_blob_too(cluster: Cluster) -> None:
 
     assert get(node, "small", byte_range="0-9").body == body[:10]
     assert get(node, "small").body == body
-    cluster.wait(lambda: _is_sound(node, "small"), "the replica is made again")
+    cluster.wait(lambda: is_sound(node, "small"), "the replica is made again")
 
 
 def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Cluster) -> None:
@@ -177,7 +163,7 @@ def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Clus
     _check_answers(reader, "peer", body)
 
     cluster.wait(
-        lambda: _is_sound(source, "peer") and _is_sound(reader, "peer"), "both are made again"
+        lambda: is_sound(source, "peer") and is_sound(reader, "peer"), "both are made again"
     )
 
 

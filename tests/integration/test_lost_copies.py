@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import Corruption
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
@@ -20,11 +19,12 @@ from tests.integration.stores import (
     blob_file,
     blob_of,
     check_disk,
-    check_sound,
     content,
     get,
+    is_sound,
     make_bucket,
     put_ok,
+    times_quarantined,
     until,
     wait_in_sync,
 )
@@ -53,20 +53,6 @@ def _flip_last_byte(path: Path, size: int) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-def _is_put_away(node: TestNode, path: Path) -> bool:
-    """By the log: the file may leave the quarantine at once, since two others have good copies."""
-    lines = node.log_path.read_text().splitlines()
-    return any('"blob.quarantined"' in line and path.name in line for line in lines)
-
-
-def _is_made_again(node: TestNode, key: str) -> bool:
-    try:
-        check_sound(node, blob_of(node, key))
-    except (FileNotFoundError, Corruption):
-        return False
-    return True
-
-
 def test_a_gateway_killed_right_after_a_quarantine(cluster: Cluster) -> None:
     """Nobody was told of the lost copy; it is found and made again, and status waits for that."""
     node, key, size = _follower(cluster), "killed", 3 * MIB
@@ -79,10 +65,10 @@ def test_a_gateway_killed_right_after_a_quarantine(cluster: Cluster) -> None:
     gateway = node.children()["gateway-0"]
 
     assert get(node, key).body == body
-    until(lambda: _is_put_away(node, path), "the bad copy is put away", 10)
+    until(lambda: times_quarantined(node, path) > 0, "the bad copy is put away", 10)
     os.kill(gateway, signal.SIGKILL)
 
-    cluster.wait(lambda: _is_made_again(node, key), "the replica is made again")
+    cluster.wait(lambda: is_sound(node, key), "the replica is made again")
     wait_in_sync(cluster, node)
     check_disk(node)
 
@@ -113,10 +99,10 @@ def test_a_quarantine_without_a_leader(cluster: Cluster) -> None:
                 stack.enter_context(cluster.paused(other))
         while reader.recv(MIB):
             pass
-        until(lambda: _is_put_away(node, path), "the bad copy is put away", 10)
+        until(lambda: times_quarantined(node, path) > 0, "the bad copy is put away", 10)
         until(lambda: "service.holders.unreported" in node.log_tail(200), "a report failed", 20)
 
-    cluster.wait(lambda: _is_made_again(node, key), "the replica is made again")
+    cluster.wait(lambda: is_sound(node, key), "the replica is made again")
     wait_in_sync(cluster, node)
     check_disk(node)
 

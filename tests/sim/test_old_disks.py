@@ -123,7 +123,7 @@ def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:
 
 
 @pytest.mark.parametrize(("starts", "tail"), [(0, 0), (2, 0), (0, 40)])
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
     seed: int, starts: int, tail: int
 ) -> None:
