@@ -95,8 +95,9 @@ def ensure_environment(kind: str) -> None:
     if _is_current(kind):
         return
     _create_venv()
-    say(f"installing the packages of {LOCKS[kind].name} (about a minute)")
-    _pip("install", "--require-hashes", "-r", str(LOCKS[kind]))
+    say(f"installing the packages of {LOCKS[kind].name} (half a minute)")
+    # Compiling takes as long as installing, and most of these modules are never loaded.
+    _pip("install", "--no-compile", "--require-hashes", "-r", str(LOCKS[kind]))
     say("installing sos")
     _pip("install", "--no-deps", "--no-build-isolation", "-e", str(ROOT))
     (VENV / "sos-environment").write_text(_stamp_for(kind) + "\n")

@@ -30,9 +30,8 @@ WAITING_LANES = (2, 3)
 # A lane's test nodes take their ports here, so that two lanes never meet.
 LANE_PORTS = ("10000-15500", "15500-21000", "21000-27000", "27000-32700")
 LIFE_SIGN_S = 30.0
-HUNG_AFTER_S = (
-    900  # of a command; far above what a slow machine needs, for each test has its own time-out
-)
+# Of a command; far above what a slow machine needs, for each test has its own time-out.
+HUNG_AFTER_S = 900
 # What tests break networks, disks and system calls with, and the Debian packages that have it.
 TOOLS = {
     "ip": "iproute2",
@@ -120,11 +119,14 @@ class Job:
         self.lane = lane
         self.started = time.monotonic()
         self._output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 - closed by show
+        # Runs of pytest that share a directory remove each other's old ones, and fail when two do so at once.
+        self._scratch = tempfile.mkdtemp(prefix="sos-")
+        settings |= {"SOS_TEST_PORTS": LANE_PORTS[lane], "PYTEST_DEBUG_TEMPROOT": self._scratch}
         # a process group of its own, so that nothing it started outlives it
         self._process = subprocess.Popen(
             command[count:],
             cwd=ROOT,
-            env={**os.environ, "SOS_TEST_PORTS": LANE_PORTS[lane], **settings},
+            env={**os.environ, **settings},
             stdout=self._output,
             stderr=subprocess.STDOUT,
             start_new_session=True,
@@ -157,6 +159,10 @@ class Job:
         sys.stdout.flush()
         self._output.close()
 
+    def remove_files(self) -> None:
+        """What its tests left. Not after a failure, whose report names them."""
+        shutil.rmtree(self._scratch, ignore_errors=True)
+
 
 def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     """Whether each part passed, and the seconds its commands took together."""
@@ -181,6 +187,8 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
                 results[job.part.name] = (before and passed, seconds + job.seconds)
                 say(f"--- {job.part.name}: {job.part.purpose} ({job.seconds:.0f} s)")
                 job.show()
+                if passed:
+                    job.remove_files()
             if time.monotonic() - told > LIFE_SIGN_S:
                 told = time.monotonic()
                 names = ", ".join(f"{job.part.name} for {job.seconds:.0f} s" for job in running)
@@ -189,6 +197,7 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     finally:
         for job in running:
             job.end()
+            job.remove_files()
     return results
 
 

@@ -297,6 +297,7 @@ class Cluster:
     ) -> Found:
         """The first true value of ``condition``. Raises: Unreached with logs at the deadline."""
         end = time.monotonic() + deadline_s
+        rest_s = 0.02
         while True:
             value = condition()
             if value:
@@ -307,7 +308,9 @@ class Cluster:
                     raise Unreached(f"{node.name} ended with {code}\n{node.log_tail()}")
             if time.monotonic() >= end:
                 raise Unreached(f"not within {deadline_s} s: {what}\n{self.describe()}")
-            time.sleep(0.02)
+            time.sleep(rest_s)
+            # Fifty questions a second for the status take a third of a core from the nodes.
+            rest_s = min(rest_s * 1.2, 0.1)
 
     def wait_in_sync(self, *, deadline_s: float = 60.0) -> None:
         """Wait until the leader calls every member in sync."""
