@@ -130,7 +130,8 @@ def _act(name: str) -> None:
     if point is None or (point.gate and not os.path.exists(point.gate)):
         return
     point.hits_left -= 1
-    if point.hits_left != 0:
+    # Another thread may come between this line and the kill: it must not get any further, either.
+    if point.hits_left > 0 or (point.hits_left < 0 and point.action is not Action.KILL):
         return
     for path in _told:
         _tell(path, name)

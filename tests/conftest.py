@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -43,3 +44,9 @@ def _failpoints_acted(
     if is_whole and not request.session.testsfailed:
         missing = points.missing_of(request.path, record)
         assert not missing, f"armed, and never reached: {sorted(missing)}"
+
+
+def pytest_collection_finish() -> None:
+    """Each simulated run ends with a full collection, which need not walk all modules and tests again."""
+    gc.collect()
+    gc.freeze()

@@ -176,7 +176,7 @@ def prove(
     extras = frozenset() if local else EXTRAS  # SOS promises them
     plan = Plan(
         endpoints=parsed, credentials=credentials, bucket=bucket, seconds=minutes * 60,
-        clients=max(clients, len(parsed)),
+        clients=max(clients, len(parsed)), is_absent_ok=not local,
         requests_s=rate, is_enough=lambda judge: first and bool(judge.broken() - extras), extras=extras,
     )  # fmt: skip
     output = cast(TextIO, _Output(sys.stdout))

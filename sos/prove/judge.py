@@ -11,6 +11,7 @@ from sos.prove.history import NONE, WRITES, Kind, Op, groups
 from sos.prove.linearizability import Undecided, find_culprit
 from sos.prove.load import Tally
 from sos.prove.model import REFUSALS
+from sos.prove.one_order import finds_order
 from sos.prove.properties import (
     BY_ETAG,
     EXTRAS,
@@ -132,7 +133,10 @@ class Judge:
                     continue
                 is_mixed = breaks_only_extras(group)
             except Undecided:
-                self.undecided += 1
+                if finds_order(group, tries_max=_TRIES_MAX):
+                    self._count(group, set(Property))
+                else:
+                    self.undecided += 1
                 continue
             self.unexplained += 1
             if not is_mixed and self._take_done_refusal(group, cell):

@@ -145,7 +145,7 @@ def _twin_name(op: Op) -> str:
     return ""
 
 
-def _steps_for(op: Op, index: Mapping[str, int]) -> tuple[Step, ...]:
+def steps_for(op: Op, index: Mapping[str, int]) -> tuple[Step, ...]:
     """Most ops have one, those with choices one for each."""
     if not op.choices:
         return (step_for(op, index),)
@@ -173,7 +173,7 @@ class _Search:
     def run(self, starts: list[State]) -> Op | None:
         """The first op that no order explains, or None. Raises: Undecided."""
         index = {name: at for at, name in enumerate(self.registers)}
-        self.steps = [_steps_for(op, index) for op in self.ops]
+        self.steps = [steps_for(op, index) for op in self.ops]
         self.twins = [_twin_name(op) for op in self.ops]
         events = [(op.called, 0, n) for n, op in enumerate(self.ops)]
         events += [(op.returned, 1, n) for n, op in enumerate(self.ops) if op.returned is not None]

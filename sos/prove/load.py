@@ -49,7 +49,15 @@ class Client:
     """One client with a name; it goes slower where the store has trouble, as an SDK does."""
 
     def __init__(
-        self, name: str, store: Store, pacer: Pacer, ids: Iterator[int], tally: Tally, seed: int
+        self,
+        name: str,
+        store: Store,
+        pacer: Pacer,
+        ids: Iterator[int],
+        tally: Tally,
+        seed: int,
+        *,
+        is_absent_ok: bool = True,
     ) -> None:
         self.name = name
         self.store = store
@@ -57,6 +65,7 @@ class Client:
         self._pacer = pacer
         self._ids = ids
         self._tally = tally
+        self._is_absent_ok = is_absent_ok
         self._back_off_s = 0.0
 
     def next_id(self) -> int:
@@ -95,8 +104,7 @@ class Client:
         """``condition``: "" or an ETag."""
         kind = Kind.CONDITIONAL_DELETE if condition else Kind.DELETE
         op = self._call(self.next_id(), kind, key, condition=condition)
-        # General purpose buckets say 404 then, directory buckets 204 (S3 API: DeleteObject, If-Match).
-        op = replace(op, is_absent_ok=bool(condition))
+        op = replace(op, is_absent_ok=self._is_absent_ok and bool(condition))
         return await self._send(cell, op, lambda: self.store.delete(key, _headers(condition)))
 
     async def copy(self, cell: Cell, source: str, key: str) -> Outcome:

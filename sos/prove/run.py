@@ -55,6 +55,9 @@ class Plan:
     clean_s_min: float = 60.0  # and as long again as the run took: then what is left is left
     is_enough: Callable[[Judge], bool] = lambda _: False  # ends it before its time
     extras: frozenset[Property] = EXTRAS  # told, but without a weight in the verdict
+    # Whether a conditional DELETE of nothing may succeed. General purpose buckets say 404, as SOS does, and
+    # directory buckets 204 (S3 API: DeleteObject, If-Match).
+    is_absent_ok: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,7 +272,7 @@ class Run:
         endpoint = self._endpoints[n % len(self._endpoints)]
         return Client(
             f"client {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally,
-            self._random.getrandbits(32),
+            self._random.getrandbits(32), is_absent_ok=self.plan.is_absent_ok,
         )  # fmt: skip
 
     async def _work(self, client: Client) -> None:

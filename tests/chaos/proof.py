@@ -24,7 +24,7 @@ class Proof:
         self._run = Run(
             Plan(
                 endpoints=tuple(endpoints), credentials=credentials, seconds=0.0,
-                clients=2 * len(endpoints), requests_s=_REQUESTS_S,
+                clients=2 * len(endpoints), requests_s=_REQUESTS_S, is_absent_ok=False,
             )
         )  # fmt: skip
         self._run.may_end.clear()

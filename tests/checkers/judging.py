@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from sos.prove.one_order import finds_order
 from tests.checkers import linearizability, witness
 from tests.checkers.history import Kind, Op
-from tests.checkers.one_order import finds_order
 
 
 def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:

@@ -61,3 +61,30 @@ def test_lost_bytes_are_noticed() -> None:
 
         with pytest.raises(AssertionError, match="P1"):
             run.check()
+
+
+@pytest.mark.parametrize("call", range(1, 12, 2))
+def test_a_wiped_node_that_loses_power_in_its_start_elects_nobody(call: int) -> None:
+    """P16, scenario 54: whatever is left of its new identity, it is not the voter that had the write."""
+    run = Run(PATHS["member"])
+    cluster, wiped = run.cluster, run.machine
+    knowing, ignorant, _ = cluster.machines.values()
+    with listening(cluster), closing(cluster):
+        run.begin()
+        ignorant.kill()
+        run.until(lambda: cluster.leader() is not None)
+        run.put("known to two", 100)
+        knowing.kill()
+        wiped.wipe()
+        wiped.crash_in, wiped.crash_takes_power = call, True
+        ignorant.start()
+        wiped.start()
+        run.until(lambda: not wiped.is_up)
+
+        wiped.start()
+
+        assert not cluster.world.wait_for(lambda: cluster.leader() is not None, 8.0)
+        knowing.start()
+        run.until(cluster.is_whole)
+        assert run.stored
+        run.check()

@@ -161,6 +161,19 @@ def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, pl
     check_all(cluster, {"kept": SMALL, "meanwhile": LARGE})
 
 
+def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) -> None:
+    """P12: one follower is away, so the entry is durable on the other one alone."""
+    leader, (away, _) = cluster.leader(), _followers(cluster)
+
+    with cluster.paused(away):
+        _fail(leader, cluster, "journal")
+
+    leader.process = None
+    cluster.start_node(leader)
+    cluster.wait_ready()
+    cluster.wait_in_sync()
+
+
 def test_a_leader_with_a_slow_disk_hands_over(cluster: Cluster) -> None:
     """Scenario 35: 200 ms a sync; within seconds another one leads, and no write that waits for it fails."""
     leader = cluster.leader()

@@ -73,6 +73,15 @@ def test_one_copy_is_no_write(cluster: Cluster) -> None:
         assert put(leader, "alone", _BLOB, timeout_s=3.0) != 200
 
 
+def test_one_log_is_no_write(cluster: Cluster) -> None:
+    """P1, P12: a small body needs no copies of a blob, and its entry still needs a majority."""
+    leader, followers = _roles(cluster)
+    with ExitStack() as stack:
+        _stop(stack, followers, "core")
+
+        assert put(leader, "alone", b"small", timeout_s=2.0) != 200
+
+
 def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) -> None:
     """P8, P15: the others may have elected somebody, for all that it knows."""
     leader, followers = _roles(cluster)

@@ -66,7 +66,9 @@ def _flip(path: Path, offset: int) -> None:
 
 
 def _damage_journal(node: TestNode) -> None:
-    _flip(sorted((node.data / "journal").glob("*.seg"))[0], 600)
+    """In the body of an object: nothing but its checksum tells."""
+    segment = min((node.data / "journal").glob("*.seg"))
+    _flip(segment, segment.read_bytes().index(_OBJECTS["k0"]))
 
 
 def _damage_catalog(node: TestNode) -> None:
@@ -105,7 +107,7 @@ def _wait_three_voters(cluster: Cluster) -> None:
 def test_a_damaged_part_is_put_aside_and_healed(
     cluster: Cluster, number: int, damage: Callable[[TestNode], None], word: str
 ) -> None:
-    """Scenarios 50 to 53, 61; P16: a new incarnation, the damage in quarantine and told, blobs kept, all objects back."""
+    """Scenarios 50 to 53, 61; P7, P16: a new incarnation, the damage in quarantine and told, blobs kept, all objects back."""
     node = cluster.nodes[number]
     _wait_three_voters(cluster)
     old, blobs = _incarnation(node), blobs_on_disk(node)
@@ -116,10 +118,11 @@ def test_a_damaged_part_is_put_aside_and_healed(
     cluster.start_node(node)
 
     cluster.wait(
-        lambda: (s := node.status()) is not None and not s["node"].endswith(old),
-        "it is somebody else",
+        lambda: (s := node.status()) is not None and (s["ready"] or not s["node"].endswith(old)),
+        "it serves, or is somebody else",
         deadline_s=60,  # two starts
     )
+    assert _incarnation(node) != old
     assert blobs <= blobs_on_disk(node)
     asides = list((node.data / "quarantine").iterdir())
     assert len(asides) == 1

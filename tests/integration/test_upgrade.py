@@ -1,6 +1,6 @@
 """A rolling upgrade from the release before, and back, under load.
 
-``tests/upgrade/previous`` names the commit whose nodes run beside those of this tree; they are told apart in `sos
+``tests/upgrade/previous`` names the tag, and its commit, whose nodes run beside those of this tree; they are told apart in `sos
 status` by a version that only this test gives them. Skipped where git or that commit is not at hand (a shallow clone).
 """
 
@@ -48,14 +48,16 @@ PERIOD_S = 0.04
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with the code of the release before."""
-    commit = PREVIOUS.read_text().strip()
+    tag, commit = PREVIOUS.read_text().split()
+    git = ["git", "-C", str(REPOSITORY)]
     tree = tmp_path_factory.mktemp("previous")
     try:
-        packed = subprocess.run(
-            ["git", "-C", str(REPOSITORY), "archive", commit, "sos"],
-            capture_output=True,
-            check=True,
+        tagged = subprocess.run(
+            [*git, "rev-list", "-1", tag], capture_output=True, text=True, check=False
         )
+        assert tagged.stdout.strip() in ("", commit), f"{tag} was moved"
+        source = tag if tagged.stdout else commit  # not every clone has the tags
+        packed = subprocess.run([*git, "archive", source, "sos"], capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         pytest.skip(f"commit {commit} is not here: {error}")

@@ -65,6 +65,7 @@ _SIM: Final = "sim/test_sim_raft.py::test_no_promise_is_broken_under_faults"
 _FROM_OUTSIDE: Final = "prove/test_command.py::test_nodes_that_are_cut_off_tell_no_lie"
 _NODES: Final = "sim/test_nodes.py::test_no_promise_is_broken_by_whole_nodes"
 _SEEDS: Final = f"{_SIM}[map]"
+_VOTER: Final = "crash/test_voter_states.py::test_nobody_is_elected_who_lacks_what_was_acknowledged"
 
 MUTANTS: Final = (
     # --- quorums and durability -------------------------------------------------------------------
@@ -79,6 +80,7 @@ MUTANTS: Final = (
         _SEEDS,
         _FROM_OUTSIDE,
         "crash/test_call_loops.py::test_nothing_is_lost_whichever_call_fails[put-1-power]",
+        "integration/test_quorums.py::test_one_log_is_no_write",
     ),
     _mutant(
         "M2",
@@ -90,6 +92,7 @@ MUTANTS: Final = (
         _SEEDS,
         "unit/test_journal.py::test_commit_index_means_durable",
         "crash/test_call_loops.py::test_nothing_is_lost_whichever_call_fails[put-1-power]",
+        "integration/test_disk_faults.py::test_a_leader_does_not_count_a_copy_that_its_disk_refuses",
         more=(
             Edit(
                 file="sos/raft/applying.py",
@@ -270,6 +273,15 @@ MUTANTS: Final = (
         "            os.fdatasync(self._fd)\n        except OSError:\n"
         "            os.fdatasync(self._fd)\n",
         "integration/test_disk_faults.py::test_a_failed_sync_ends_the_node_with_its_own_exit_code",
+        "sim/test_raft_behaviour.py::test_an_error_of_the_disk_stops_the_process",
+        more=(  # also above the disk, which a simulation replaces
+            Edit(
+                file="sos/raft/journal_store.py",
+                find="        segment.file.fdatasync()\n        self._count_written(",
+                put="        try:\n            segment.file.fdatasync()\n        except FatalStop:\n"
+                "            segment.file.fdatasync()\n        self._count_written(",
+            ),
+        ),
     ),
     _mutant(
         "M17",
@@ -294,6 +306,7 @@ MUTANTS: Final = (
         "            incarnation=(name.encode() * INCARNATION_BYTES)[:INCARNATION_BYTES].hex(),\n"
         "            boot=0,\n            epoch=0,\n            formation=Empty(),\n",
         "sim/test_lost_disks.py",
+        "crash/test_call_loops.py::test_a_wiped_node_that_loses_power_in_its_start_elects_nobody",
     ),
     _mutant(
         "M19",
@@ -303,6 +316,8 @@ MUTANTS: Final = (
         '            raise damaged(directory, "vote file")\n',
         "            vote = Vote(term=0, voted_for=None)\n",
         "unit/test_journal.py::test_a_rotten_vote_of_a_log_without_terms_is_refused",
+        "sim/test_raft_behaviour.py::test_a_voter_whose_vote_is_torn_makes_no_second_leader",
+        "crash/test_voter_states.py::test_a_vote_that_a_lying_disk_tore_is_not_given_again",
     ),
     _mutant(
         "M20",
@@ -312,6 +327,7 @@ MUTANTS: Final = (
         '                "last_log_term": message.last_term,\n',
         '                "last_log_term": 1 << 60,\n',
         _SEEDS,
+        f"{_VOTER}[more]",
         more=(
             Edit(
                 file="sos/raft/elections.py",
@@ -329,6 +345,7 @@ MUTANTS: Final = (
         "    while count < 0 and prev",
         "unit/test_raft_rules.py::test_only_the_first_difference_cuts",
         _SEEDS,
+        f"{_VOTER}[late-append]",
     ),
     _mutant(
         "M22",
@@ -338,6 +355,7 @@ MUTANTS: Final = (
         "        if counter != self._counter:\n",
         "        if counter < 0:\n",
         "hostile/test_node_port.py::test_an_authenticated_node_that_lies_loses_its_connection",
+        "sim/test_directed.py::test_frames_that_the_network_repeats_end_their_connection",
     ),
     _mutant(
         "M23",
@@ -349,6 +367,7 @@ MUTANTS: Final = (
         "    return RecordHead",
         "unit/test_journal.py",
         "sim/test_directed.py::test_a_rotten_entry_that_still_parses_makes_a_new_member",
+        "integration/test_returning.py::test_a_damaged_part_is_put_aside_and_healed[journal]",
     ),
     _mutant(
         "M24",
@@ -381,6 +400,14 @@ MUTANTS: Final = (
         "            sync_path(path / DATA_FILE)\n            _write_boundary(",
         "            _write_boundary(",
         "crash/test_catalog_states.py::test_a_copy_is_durable_before_it_is_the_current_one",
+        "sim/test_directed.py::test_power_goes_right_after_a_copy_of_the_catalog_was_installed",
+        more=(  # nor by the gateway that fetched it
+            Edit(
+                file="sos/service/snapshots.py",
+                find="            await asyncio.to_thread(os.fsync, descriptor)\n",
+                put="",
+            ),
+        ),
     ),
     _mutant(
         "M27",
@@ -392,6 +419,7 @@ MUTANTS: Final = (
         "",
         "unit/test_raft_rules.py::test_a_matching_log_is_kept",
         "sim/test_raft_behaviour.py::test_a_late_copy_leaves_what_was_acknowledged_after_it",
+        f"{_VOTER}[late-copy]",
     ),
     _mutant(
         "M28",
@@ -403,6 +431,7 @@ MUTANTS: Final = (
         "        if state.index == 1:  # a catalog is made with it\n"
         "            self._put(keys.STATE_KEY, self.late)\n",
         "crash/test_catalog_states.py",
+        "sim/test_directed.py::test_power_goes_right_after_the_log_was_compacted",
         more=(
             Edit(
                 file="sos/catalog/store.py",
@@ -579,6 +608,7 @@ MUTANTS: Final = (
         '        data = b"".join(pieces)\n        self._running.update(data)\n'
         '        if data[:2] == b"\\x1f\\x8b":\n            data = __import__("gzip").decompress(data)\n',
         "hostile/test_s3_raw.py::test_compressed_bodies_are_stored_as_sent",
+        "unit/test_s3_connection.py::test_a_compressed_body_stays_as_it_is",
     ),
     _mutant(
         "M44",
@@ -588,6 +618,7 @@ MUTANTS: Final = (
         "            return unquote_to_bytes(text).decode()\n",
         "            return unquote_to_bytes(unquote_to_bytes(text)).decode()\n",
         "unit/test_s3_target.py::test_path_style",
+        "hostile/test_s3_raw.py::test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own",
     ),
     _mutant(
         "M45",
@@ -597,6 +628,7 @@ MUTANTS: Final = (
         "                self.deadline = self.loop.time() + HEADERS_S_MAX\n",
         "                self.deadline = self.loop.time() + 1e9\n",
         "hostile/test_crowd.py::test_a_slow_crowd_hinders_nobody_and_goes",
+        "unit/test_s3_connection.py::test_a_head_has_its_time_from_the_first_byte",
         more=(  # for heads that began before anybody waited for them
             Edit(
                 file="sos/s3/connection.py",
@@ -613,6 +645,7 @@ MUTANTS: Final = (
         "import hmac\nimport struct\n",
         "import hmac\nimport pickle\nimport struct\n",
         "hostile/test_node_port.py::test_no_pickle_is_imported_by_the_transport",
+        "unit/test_raft_engine.py::test_nothing_of_ours_unpickles",
     ),
     _mutant(
         "M47",
@@ -622,6 +655,7 @@ MUTANTS: Final = (
         "        if not _OVERHEAD_BYTES <= length <= FRAME_BYTES_MAX:\n",
         "        if length < _OVERHEAD_BYTES:\n",
         "hostile/test_node_port.py",
+        "unit/test_handshake.py::test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated",
     ),
     # --- listings, uploads, copies ----------------------------------------------------------------
     _mutant(

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 
 from sos.prove.history import UNMET, Kind, Op
 from sos.prove.judge import Judge, Verdict
+from sos.prove.linearizability import find_culprit
 from sos.prove.load import Tally
 from sos.prove.properties import Property
 from sos.prove.recording import Cell
@@ -64,3 +66,19 @@ def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
     tally = Tally(reasons=Counter({(op.kind, "etag" if op.condition else "", "500"): 30}))
 
     assert _verdicts(judge, tally)[one] is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize(("last", "undecided"), [("w4", 0), ("w5", 1)])
+def test_one_order_decides_where_there_are_too_many(
+    monkeypatch: pytest.MonkeyPatch, last: str, undecided: int
+) -> None:
+    """Many writes waited for one election. Without such an order the history counts for nothing."""
+    monkeypatch.setattr("sos.prove.judge.find_culprit", partial(find_culprit, expansions_max=20))
+    judge, cell = Judge(), Cell("any", "", ("a",), started=0.0)
+    cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
+    for n, answer in ((10, "w4"), (11, last)):
+        cell.ops.append(replace(_GET, id=n, called=n, returned=n + 0.5, answer=answer))
+
+    judge.take(cell)
+
+    assert (judge.undecided, bool(judge.answers[Property.GET])) == (undecided, not undecided)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -15,7 +16,7 @@ from sos.prove.properties import Property
 from sos.prove.run import Plan, Report, Run
 from sos.prove.s3 import parse_endpoint
 from sos.prove.story import tell
-from tests.prove import liars
+from tests.prove import liars, troubled
 from tests.prove.memory_store import Handler, MemoryStore, Server
 
 _SECONDS_MAX = 60.0
@@ -143,3 +144,14 @@ def test_an_answer_that_is_wrong_by_itself(
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
     assert told in tell(finding).summary
+
+
+def test_who_promises_404_for_a_conditional_delete_of_nothing_is_held_to_it() -> None:
+    """As SOS is by `sos prove --local`."""
+
+    async def ask() -> Report:
+        async with Server(troubled.deletes_what_is_absent(MemoryStore())) as server:
+            plan = _plan(server.url, lambda judge: bool(judge.broken()), 0.1)
+            return await Run(replace(plan, is_absent_ok=False)).run()
+
+    assert asyncio.run(ask()).verdict is Verdict.VIOLATED

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import aclosing, closing
 from functools import partial
@@ -20,6 +21,7 @@ from tests.crash.uploads import upload
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.cluster import ACCESS_KEY
 from tests.sim.nodes.schedule import listening
+from tests.sim.nodes.streams import End
 
 _TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
 _TYPE: Final = "text/found-nowhere-else"
@@ -204,3 +206,55 @@ def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
     run.until(cluster.is_whole)
     assert run.ask(_find).record.etag == etag_of(b"small")
     assert isinstance(answers[0], OutcomeUnknown)
+
+
+def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """P1, P22: the log before it is gone, and so are the bytes of each of its files that nobody synced."""
+    synced: set[int] = set()
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+    run = Run(PATHS["install"])
+    machine, world = run.machine, run.cluster.world
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        PATHS["install"].prepare(run)
+        run.cluster.keep_up(lambda: 0.2)
+        generation = machine.catalog.directory / "2"
+        assert world.wait_for(generation.exists, 30.0, step_s=0.0005)
+
+        machine.kill(power=True)
+        machine.catalog.close()
+        for file in generation.iterdir():
+            if file.stat().st_ino not in synced:
+                os.truncate(file, 0)
+
+        world.run_for(1.0)
+        is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]
+        assert not is_refused, "its catalog is gone"
+        run.until(run.cluster.is_whole)
+        run.check()
+
+
+def test_frames_that_the_network_repeats_end_their_connection(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P10, scenario 28: whoever is on the way needs no key to send again what passed by."""
+    streams, core = run.cluster.streams, run.machine.core
+    assert core is not None
+    send, repeated = streams.send, set[End]()
+
+    def send_twice(end: End, data: bytes, spent_s: float) -> None:
+        if end.peer.owner in core.loop.transports and end.machine != end.peer.machine:
+            repeated.add(end.peer)
+            data += data
+        send(end, data, spent_s)
+
+    with monkeypatch.context() as network:
+        network.setattr(streams, "send", send_twice)
+        assert run.cluster.world.wait_for(lambda: bool(repeated), 5.0, step_s=0.0001)
+    run.cluster.world.run_for(0.1)
+
+    assert not any(end.is_open for end in repeated)
+    run.until(run.cluster.is_whole)
+    assert _store(run, b"later").record.etag == etag_of(b"later")

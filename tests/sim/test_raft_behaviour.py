@@ -759,3 +759,26 @@ def test_a_leader_without_room_refuses_and_can_hand_over() -> None:
     bed.world.run_for(1.0)
     assert raft.applied_index == _raft(heir).applied_index
     bed.settle()
+
+
+def test_a_voter_whose_vote_is_torn_makes_no_second_leader() -> None:
+    """P9: in the first term of all, where no entry of its log tells that it has voted."""
+    bed = Bed(1)
+    first, voter, second = bed.hosts.values()
+    bed.world.run_for(0.1)
+    second.kill()
+    first.campaign()
+    assert bed.world.wait_for(lambda: (voter.name, 1) in bed.checker.votes, 1.0, step_s=0.00001)
+    voter.paused = True  # it takes no entry of that term
+    assert bed.wait_leader() is first
+    first.kill()
+    voter.kill(power=True)
+    voter.disk.open(f"{JOURNAL}/vote", writable=True).truncate(10)
+
+    voter.start()
+    second.start()
+    bed.world.run_for(5.0)
+
+    assert bed.leader() is None
+    (refusal,) = bed.checker.violations
+    assert "vote file" in str(refusal)

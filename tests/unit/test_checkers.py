@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 
 from sos.prove import linearizability as checker
+from sos.prove.one_order import finds_order
 from tests.checkers import linearizability, witness
 from tests.checkers.history import Kind, Op
 from tests.checkers.judging import judge
-from tests.checkers.one_order import finds_order
 from tests.checkers.random_history import (
     brute,
     compare_with_brute_force,

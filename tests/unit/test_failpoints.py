@@ -152,3 +152,15 @@ def test_pause_waits_until_its_file_is_removed(tmp_path: Path) -> None:
     thread.join(10)
 
     assert not thread.is_alive()
+
+
+def test_no_second_thread_gets_past_a_kill(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It may come while the first one is still writing down that it was there."""
+    sent: list[int] = []
+    monkeypatch.setattr("os.kill", lambda _, number: sent.append(number))
+    failpoints.arm(f"{POINT}=kill:2", test_mode=True)
+
+    for _ in range(3):
+        failpoints.hit(POINT)
+
+    assert sent == [signal.SIGKILL] * 2

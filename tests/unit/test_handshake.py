@@ -349,7 +349,7 @@ def test_frames_arrive_whole_whatever_the_pieces(step: int) -> None:
 
 
 def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
-    """faults.md 86: a length of 2 GiB ends the connection, nothing is allocated for it."""
+    """P18, faults.md 86: a length of 2 GiB ends the connection, nothing is allocated for it."""
     _, acceptor = _session()
     with pytest.raises(FrameError, match="2147483648"):
         _feed(FrameReader(acceptor.receive), (2**31).to_bytes(4, "big") + b"x" * 20, 24)

@@ -1,7 +1,7 @@
 """A node's catalog: real LMDB in memory, opened once in this process and shared by core and gateways.
 
 LMDB does its own I/O, so a power cut is modelled by its contract (``metasync=False``: the last transaction may be taken
-back, never torn): the two meta pages as they were before the last commit. That LMDB honours the contract is the
+back, never torn): the meta page that it wrote is as it was before. That LMDB honours the contract is the
 business of the crash tests.
 """
 
@@ -25,7 +25,8 @@ from sos.catalog.environment import (
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
 
-_META_BYTES: Final = 2 * 4096
+_PAGE_BYTES: Final = 4096
+OldMeta = tuple[Path, int, bytes]  # file, offset, and what stood there
 Observe = Callable[
     [Entry, list[bytes] | None, bytes], None
 ]  # an entry, its results, the digest after it
@@ -39,7 +40,7 @@ class NodeCatalog:
         self.opens = 0  # rises whenever environments close or change
         self.store: ObservedStore | None = None
         self._environment: Environment | None = None  # of readers, while no core runs
-        self._metas: tuple[Path, bytes] | None = None  # before the last commit of a dead core
+        self._meta: OldMeta | None = None  # before the last commit of a dead core
 
     def core_opens(self) -> None:
         """An environment is opened once in a process: the readers' one closes first."""
@@ -58,24 +59,24 @@ class NodeCatalog:
         self.opens += 1
         if store is not None:
             store.inner._environment.close()
-            self._metas = store.metas
+            self._meta = store.meta
 
     def lose_power(self, random: Random) -> None:
         """After ``core_died``: the last commit may be taken back."""
-        if self._metas is None or random.random() < 0.5:
+        if self._meta is None or random.random() < 0.5:
             return
-        path, before = self._metas
+        path, offset, before = self._meta
         if not path.exists():  # the core died between a new generation and its first commit
-            self._metas = None
+            self._meta = None
             return
         if self._environment is not None:
             self._environment.close()
             self._environment = None
         self.opens += 1
         descriptor = os.open(path, os.O_WRONLY)
-        os.pwrite(descriptor, before, 0)
+        os.pwrite(descriptor, before, offset)
         os.close(descriptor)
-        self._metas = None
+        self._meta = None
 
     def environment(self, generation: int) -> Environment:
         """For a reader. Raises: LmdbError when that generation is gone."""
@@ -96,11 +97,11 @@ class NodeCatalog:
 
 
 class ObservedStore:
-    """A ``CatalogStore`` that tells what it applies, and remembers the meta pages before its last commit."""
+    """A ``CatalogStore`` that tells what it applies, and remembers the meta page before its last commit."""
 
     def __init__(self, inner: CatalogStore, observe: Observe) -> None:
         self.inner = inner
-        self.metas: tuple[Path, bytes] | None = None
+        self.meta: OldMeta | None = None
         self.held_index = 0  # before the entry that is told
         self._observe = observe
 
@@ -121,19 +122,23 @@ class ObservedStore:
         return results
 
     def commit(self) -> None:
-        if self.inner._batch is not None:
-            path = self.inner._path() / DATA_FILE
-            with path.open("rb") as file:
-                self.metas = (path, file.read(_META_BYTES))
+        if self.inner._batch is None:
+            return
+        path = self.inner._path() / DATA_FILE
+        with path.open("rb") as file:
+            before = file.read(2 * _PAGE_BYTES)
         self.inner.commit()
+        # Transactions write the two meta pages in turn.
+        offset = self.inner._environment.info()["last_txnid"] % 2 * _PAGE_BYTES
+        self.meta = (path, offset, before[offset : offset + _PAGE_BYTES])
 
     def sync(self) -> None:
         self.inner.sync()
-        self.metas = None
+        self.meta = None
 
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> Any:
         point = self.inner.install_snapshot(file, boundary)
-        self.metas = None
+        self.meta = None
         return point
 
 

@@ -69,7 +69,13 @@ class Watch:
 
     # --- Watcher --------------------------------------------------------------------------------------
     def opened(self, machine: Machine) -> None:
-        """Nothing is promised by that alone."""
+        """P22: the rows are those of the applied index, whichever transaction a power cut took back."""
+        assert machine.store is not None
+        if machine.may_be_damaged:
+            return
+        with machine.store.view() as view:
+            if view.scan_digest() != view.digests().record_sum:
+                self.fail("P22", f"the rows of {machine.name} are not of {view.applied_index}")
 
     def applied(
         self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes

@@ -1,6 +1,6 @@
 """Looks for one order that explains a history, depth first (Wing and Gong 1993, with Lowe's memory of what was tried).
 
-The product's checker keeps all orders, and gives up where twenty writes waited for one election. They take effect in about
+``linearizability`` keeps all orders, and gives up where twenty writes waited for one election. They take effect in about
 the order of their calls, so trying that first soon finds one.
 """
 
@@ -10,29 +10,24 @@ from dataclasses import replace
 from math import inf
 
 from sos.prove.history import READS, UNSEEN, Op
-from sos.prove.linearizability import noticed_values
-from sos.prove.model import State, changes_nothing, step_for
+from sos.prove.linearizability import noticed_values, steps_for
+from sos.prove.model import State, changes_nothing
 
 _TRIES_MAX = 500_000
 
 
-def finds_order(group: list[Op]) -> bool:
+def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
     """True proves ``group`` linearizable; False may also mean that it gave up."""
     ops = [op for op in group if op.returned is not None or op.kind not in READS]
     ops.sort(key=lambda op: inf if op.returned is None else op.returned)
     registers = sorted({name for op in ops for name in op.touched()})
     index = {name: at for at, name in enumerate(registers)}
-    steps = [
-        [step_for(replace(op, value=value), index) for value in op.choices or (op.value,)]
-        for op in ops
-    ]
+    steps = [steps_for(op, index) for op in ops]
     shown = [noticed_values([replace(op, condition="", parts=())]) - {UNSEEN} for op in ops]
-    start: tuple[State, int] = (
-        (None,) * len(registers),
-        0,
-    )  # with a bit for each op that is placed
+    # A state, and a bit for each op that is placed.
+    start: tuple[State, int] = ((None,) * len(registers), 0)
     stack, tried = [start], {start}
-    while stack and len(tried) < _TRIES_MAX:
+    while stack and len(tried) < tries_max:
         state, placed = stack.pop()
         left = [n for n in range(len(ops)) if not placed >> n & 1]
         due = ops[left[0]].returned if left else None

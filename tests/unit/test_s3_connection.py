@@ -1,0 +1,84 @@
+"""One client's connection without a socket: its deadlines, and the bytes of its bodies."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+from concurrent.futures import Executor
+from types import SimpleNamespace
+from typing import cast
+from unittest.mock import create_autospec
+
+import pytest
+
+from sos.catalog.model import ChecksumAlgorithm
+from sos.limits import HEADERS_S_MAX, MIB
+from sos.s3.body import Upload
+from sos.s3.checksums import DigestPlan
+from sos.s3.connection import Connection
+from sos.s3.exchange import Exchange
+from sos.s3.intake import Intake
+from sos.s3.operations import BodyPlan
+from sos.s3.request_body import BodyIdle, RequestBody
+from sos.s3.sigv4 import Payload, PayloadMode
+from sos.s3.wire import WireError, WireHead
+
+
+class Handler:
+    """Reads each body as an upload does."""
+
+    def __init__(self) -> None:
+        self.bodies: asyncio.Queue[bytes] = asyncio.Queue()
+        self.refused: list[Exception] = []
+        self.connection = Connection(self, asyncio.get_running_loop(), lambda _: None)
+        self.connection.connection_made(create_autospec(asyncio.Transport, instance=True))
+
+    async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
+        plan = BodyPlan(
+            payload=Payload(mode=PayloadMode.UNSIGNED, text=PayloadMode.UNSIGNED.value),
+            digests=DigestPlan(ChecksumAlgorithm.CRC32),
+            size_bytes=head.content_length,
+            bytes_max=MIB,
+            is_chunked=False,
+        )
+        exchange = cast(Exchange, SimpleNamespace(raw_body=body))
+        self.bodies.put_nowait(await Upload(exchange, plan, Intake(Executor())).read_whole())
+
+    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+        self.refused.append(error)
+
+
+def test_a_compressed_body_stays_as_it_is() -> None:
+    """P7: Content-Encoding is the object's, not the connection's (RFC 9110 8.4)."""
+    body = gzip.compress(bytes(1000))
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
+
+    async def received() -> bytes:
+        handler = Handler()
+        handler.connection.data_received(head % len(body) + body)
+        return await handler.bodies.get()
+
+    assert asyncio.run(received()) == body
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
+    """P18: further bytes buy no more of it."""
+
+    async def trickle() -> None:
+        handler = Handler()
+        connection = handler.connection
+        if is_awaited:
+            await asyncio.sleep(0)
+        connection.data_received(b"GET / HTTP/1.1\r\n")
+        await asyncio.sleep(0)
+        due = connection.loop.time() + HEADERS_S_MAX
+
+        connection.data_received(b"Host: h\r\n")
+
+        assert connection.deadline is not None
+        assert connection.deadline <= due
+        connection.on_deadline(due)
+        assert [type(error) for error in handler.refused] == [BodyIdle]
+
+    asyncio.run(trickle())
