@@ -497,7 +497,8 @@ def test_errors_quote_nothing_unescaped(client: RawClient) -> None:
 def test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own(client: RawClient) -> None:
     """P7: a target is decoded once and never tidied, or one key would overwrite another."""
     keys = ("o/A", "o/%41", "o/%2541", "o%2FA", "o//A", "o/./A", "o/x/../A", "o/x/%2E%2E/A")
-    for key in keys:
-        assert client.request("PUT", f"/{BUCKET}/{key}", body=key.encode()).status == 200
+    paths = [f"/{BUCKET}/{key.replace('%', '%25')}" for key in keys]
+    for path in paths:
+        assert client.request("PUT", path, body=path.encode()).status == 200
 
-    assert tuple(client.request("GET", f"/{BUCKET}/{key}").body.decode() for key in keys) == keys
+    assert [client.request("GET", path).body.decode() for path in paths] == paths
