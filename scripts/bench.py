@@ -473,7 +473,6 @@ async def measure_return(figures: Figures, cluster: object, seconds: float) -> N
     cluster.start_node(victim)
 
     def in_sync() -> bool:
-        time.sleep(0.1)  # whoever asks all the time takes the processor from those who are asked
         status = leader.status()
         return status is not None and all(
             member["in_sync"] for member in status["members"] if member["name"] == victim.name

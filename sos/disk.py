@@ -12,6 +12,7 @@ import ctypes
 import errno
 import fcntl
 import os
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, runtime_checkable
 
@@ -160,6 +161,14 @@ class SystemFile:
                 break
             done += count
         return done
+
+    def pread_direct(self, buffer: memoryview, offset: int) -> int:
+        """As ``pread_into``, past the page cache if all is aligned to 4 KiB; of files that never change under their name."""
+        with suppress(OSError):  # what is wrong with the file itself, an ordinary read tells
+            fd = os.open(self._path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
+            with closing(SystemFile(fd, self._path)) as direct:
+                return direct.pread_into(buffer, offset)
+        return self.pread_into(buffer, offset)
 
     def fsync(self) -> None:
         try:

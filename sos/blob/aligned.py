@@ -59,7 +59,9 @@ def aligned_buffer(count: int, *, skip: int = 0) -> memoryview:
 
 def block_buffer(count: int) -> memoryview:
     """As ``aligned_buffer``, for bytes on their way out: they do not count as held."""
-    return _region(count).getbuffer()[:count]
+    view = _region(count + PAGE_BYTES).getbuffer()
+    start = -_address(view) % PAGE_BYTES
+    return view[start : start + count]
 
 
 def _region(count: int) -> _Region:

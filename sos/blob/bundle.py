@@ -5,6 +5,7 @@ What a holder cannot give, and what it does not know how to (an older version), 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple
@@ -62,6 +63,9 @@ class BundleServer:
             piece = blob.blob_id + blob.data
             await self._pace(len(piece) + RESYNC_BLOB_BYTES)
             yield piece, crc64nvme(piece)
+            await asyncio.sleep(
+                0
+            )  # a socket takes the whole bundle, and clients would wait for all of it
 
 
 class BundleReader:

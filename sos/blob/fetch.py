@@ -6,6 +6,7 @@ Works in whole blocks: each was verified, at the source and again here, before a
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final, Self
@@ -90,6 +91,7 @@ class BlobReader:
         self._files = files
         self._peers = peers
         self._self_id = self_id
+        self._pulling: Counter[NodeId] = Counter()  # copies under way, by who is asked first
         self._members = members
         self._on_lost = on_lost
         self._bad_copies = BadCopies(files, on_lost)
@@ -158,15 +160,23 @@ class BlobReader:
         """
         others = [holder for holder in holders if holder.node != self._self_id]
         first = blob_id[-1] % max(len(others), 1)  # all holders share the work of a resync
-        sources = [*others[first:], *others[:first]]
+        # The least busy first: else all copies end up waiting for one that yields to its clients.
+        sources = sorted(
+            [*others[first:], *others[:first]], key=lambda one: self._pulling[one.node]
+        )
         wanted = _Wanted(blob_id, size_bytes, crc64, sources, is_copy=True)
-        async with self._alone(blob_id):
-            if await self._has_sound(wanted, pace):
-                return 0
-            try:
-                return await self._copy(wanted, pace, goes_on=True)
-            except DamagedCopy:
-                return await self._copy(wanted, pace, goes_on=False)
+        asked = Counter(source.node for source in sources[:1])
+        self._pulling += asked
+        try:
+            async with self._alone(blob_id):
+                if await self._has_sound(wanted, pace):
+                    return 0
+                try:
+                    return await self._copy(wanted, pace, goes_on=True)
+                except DamagedCopy:
+                    return await self._copy(wanted, pace, goes_on=False)
+        finally:
+            self._pulling -= asked
 
     @asynccontextmanager
     async def _alone(self, blob_id: BlobId) -> AsyncGenerator[None, None]:

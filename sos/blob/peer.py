@@ -227,7 +227,10 @@ class PeerServer:
             first = start // BLOCK_BYTES
             last = -(-stop // BLOCK_BYTES) if stop > start else first
 
-            pace = self._pace if "copy" in exchange.query else at_once
+            pace: Pace = at_once
+            if "copy" in exchange.query:
+                pace = self._pace
+                file.bypass_cache()
 
             async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
                 async with aclosing(file.read_blocks(first, last)) as blocks:

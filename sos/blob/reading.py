@@ -55,11 +55,15 @@ class FillingFile(Protocol):
         """How many bytes were read: fewer than there is room for at the end of the file."""
         ...
 
+    def pread_direct(self, buffer: memoryview, offset: int) -> int:
+        """The same, past the page cache where that is possible."""
+        ...
+
 
 class OpenedFile:
     """The blocking half: an open, structurally sound blob file. Its methods run in threads."""
 
-    __slots__ = ("_blob_id", "_file", "_table", "layout", "only_block")
+    __slots__ = ("_blob_id", "_file", "_table", "is_direct", "layout", "only_block")
 
     def __init__(self, disk: Disk, path: str, blob_id: BlobId, *, from_disk: bool = False) -> None:
         """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors.
@@ -67,6 +71,7 @@ class OpenedFile:
         Raises: FileNotFoundError, Corruption, Unavailable (no descriptors, no memory), Unreadable.
         """
         self._blob_id = blob_id
+        self.is_direct = False  # blocks are read past the page cache
         self.only_block: memoryview | None = None  # the body of a file of one block, verified
         try:
             self._file: File = disk.open(path)
@@ -127,7 +132,8 @@ class OpenedFile:
         if not isinstance(self._file, FillingFile):
             return memoryview(self._file.pread(count, offset))
         buffer = block_buffer(count)
-        return buffer[: self._file.pread_into(buffer, offset)].toreadonly()
+        read = self._file.pread_direct if self.is_direct else self._file.pread_into
+        return buffer[: read(buffer, offset)].toreadonly()
 
     def verify_all(self) -> None:
         """Read every block, and check that the blocks make up the whole. Raises: Corruption."""
@@ -166,6 +172,10 @@ class BlobFile:
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+    def bypass_cache(self) -> None:
+        """For bytes that nobody asks for again soon: they would push out those of clients."""
+        self._opened.is_direct = True
 
     def block_crc(self, index: int) -> int:
         """CRC64NVME of block ``index`` as the sound table tells it."""

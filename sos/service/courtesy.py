@@ -1,11 +1,13 @@
 """Copying for members that are behind goes as fast as clients allow: nobody waits for a copy.
 
-A gateway that gives or takes copies compares how long its clients' reads and writes wait for the cluster now with how long
-they wait while nothing is copied. No longer, or no clients: full speed. A fifth longer: the least.
+A gateway that gives or takes copies knows how long its clients' reads and writes wait for the cluster while nothing is
+copied, and counts those that are *late* by that measure. Few: copies get faster. More: slower (docs/decisions/0054).
 """
 
 from __future__ import annotations
 
+from collections import deque
+from math import exp
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
@@ -18,31 +20,40 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_FULL_AT: Final = 1.0  # times the calm wait
-_LEAST_AT: Final = 1.2
-_UNKNOWN: Final = (
-    1.1  # a node that just started: half the speed, until the first rest of the resync
-)
-_CALM_WAITS: Final = 200  # that the memory of calm times spans
-_RECENT_WAITS: Final = 50
+_LATE_TIMES: Final = 2.0  # the 90th percentile of calm waits, and longer than their 99th
+# With such a share of late ones the pace stays. Slow copies may cost less: they go on for longer.
+_LATE_SHARE_MIN: Final = 0.02
+_LATE_SHARE_MAX: Final = 0.08  # from half of the full pace on, which is that of one of two holders
+_GAIN: Final = 4.0  # a step without a late one is up to a third faster
+_FIRST_SHARE: Final = 0.25  # of the full pace, beside clients
+_CALM_WAITS: Final = 500  # that the memory of calm times spans
 _CALM_AFTER_S: Final = 0.5  # without a copy
+_ANEW_AFTER_S: Final = 5.0  # without a copy: after a shorter rest the pace is what it was
 _ALONE_AFTER_S: Final = 0.5  # without a client
 _STEP_S: Final = 0.1
-_FASTER: Final = 1.25  # than a step before, at most; slower at once
+_STEP_WAITS: Final = 12  # fewer say less: one stall of a disk makes the only two of a step late
 
 
 class _Calm:
     """How long one kind of request waits while nothing is copied."""
 
-    __slots__ = ("count", "seconds")
+    __slots__ = ("_late_s", "_waits")
 
     def __init__(self) -> None:
-        self.count = 0
-        self.seconds = 0.0
+        self._waits: deque[float] = deque(maxlen=_CALM_WAITS)
+        self._late_s: float | None = None
 
     def add(self, seconds: float) -> None:
-        self.count = min(self.count + 1, _CALM_WAITS)
-        self.seconds += (seconds - self.seconds) / self.count
+        self._waits.append(seconds)
+        self._late_s = None
+
+    def late_s(self) -> float | None:
+        """Who waits longer is late; None on a node that has not seen calm times yet."""
+        if self._late_s is None and self._waits:
+            waits = sorted(self._waits)
+            p90, p99 = (waits[(len(waits) - 1) * percent // 100] for percent in (90, 99))
+            self._late_s = max(_LATE_TIMES * p90, p99)
+        return self._late_s
 
 
 class Courtesy:
@@ -53,7 +64,7 @@ class Courtesy:
         self._bytes_s_max = bytes_s_max
         self._pace = Pace(clock, bytes_s_max)
         self._calm = {"read": _Calm(), "write": _Calm()}
-        self._recent = 1.0  # what clients waited lately, in calm waits
+        self._waits = self._late = 0  # since the last step
         self._client_at = self._copy_at = self._step_at = float("-inf")
         self._copies = 0  # that wait for their turn
 
@@ -70,8 +81,9 @@ class Courtesy:
         calm = self._calm[kind]
         if not self._is_copying(now):
             calm.add(seconds)
-        times = seconds / calm.seconds if calm.seconds else _UNKNOWN
-        self._recent += (times - self._recent) / _RECENT_WAITS
+        elif (late_s := calm.late_s()) is not None:
+            self._waits += 1
+            self._late += seconds > late_s
 
     async def take(self, size_bytes: int) -> None:
         """Wait for the turn of ``size_bytes`` of a copy."""
@@ -79,6 +91,7 @@ class Courtesy:
         if now - self._step_at >= _STEP_S:
             self._pace.bytes_s = self.allowed_bytes_s()
             self._step_at = now
+            self._waits = self._late = 0
         self._copies += 1
         try:
             await self._pace.take(size_bytes)
@@ -94,7 +107,14 @@ class Courtesy:
         now = self._clock.monotonic()
         if now - self._client_at > _ALONE_AFTER_S:
             return self._bytes_s_max
-        share = (_LEAST_AT - self._recent) / (_LEAST_AT - _FULL_AT)
-        wanted = min(max(share * self._bytes_s_max, RESYNC_BYTES_S_MIN), self._bytes_s_max)
-        before = self._pace.bytes_s if self._is_copying(now) else RESYNC_BYTES_S_MIN
-        return min(wanted, before * _FASTER)
+        wanted = self._pace.bytes_s
+        if not self._copies and now - self._copy_at > _ANEW_AFTER_S:
+            wanted = self._bytes_s_max * _FIRST_SHARE
+        elif self._waits:
+            borne = max(_LATE_SHARE_MAX * min(2 * wanted / self._bytes_s_max, 1), _LATE_SHARE_MIN)
+            wanted *= exp(
+                _GAIN * (borne * self._waits - self._late) / max(self._waits, _STEP_WAITS)
+            )
+        elif all(calm.late_s() is None for calm in self._calm.values()):
+            wanted = self._bytes_s_max / 2  # until the first rest of the resync
+        return min(max(wanted, RESYNC_BYTES_S_MIN), self._bytes_s_max)

@@ -130,6 +130,22 @@ def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
     assert bed.temporary() == []
 
 
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, is_dropped: bool) -> None:
+    """P7: also the last one, which fills no pages, and those of a file that has lost its name meanwhile."""
+    data = body(2 * MIB + 77)
+
+    async def read() -> bytes:
+        await bed.put(blob(1), data)
+        async with await bed.files.open(blob(1)) as file:
+            file.bypass_cache()
+            if is_dropped:
+                await bed.files.drop(blob(1))
+            return b"".join([bytes(piece) async for piece in file.read(0, len(data))])
+
+    assert bed.run(read()) == data
+
+
 def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file system that opens for direct I/O and then refuses the write still stores the blob."""
     bed = Bed(tmp_path)

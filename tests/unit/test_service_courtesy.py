@@ -1,4 +1,4 @@
-"""Copies of a resync at the pace that clients leave: issue 5, foreground p99 within twice of what it was."""
+"""Copies of a resync at the pace that clients leave: their p99 within twice of what it was."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_copies_begin_slowly_and_reach_full_speed_if_nobody_waits_longer() -> No
     """The first second of a resync must not be what clients notice."""
     node = Node()
     node.serve(10, copies=False)
-    assert node.serve(0.1) <= 2 * RESYNC_BYTES_S_MIN
+    assert node.serve(0.1) <= RESYNC_BYTES_S_MAX / 4
     assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX)
 
 
@@ -59,11 +59,10 @@ def test_copies_back_off_while_clients_wait_longer_than_in_peace() -> None:
     node = Node()
     node.serve(10, copies=False)
     node.serve(5)
-    assert node.serve(1, slower=1.1) == pytest.approx(RESYNC_BYTES_S_MAX / 2, rel=0.1)
-    assert node.serve(1, slower=2) == RESYNC_BYTES_S_MIN
-    assert (
-        node.serve(20, slower=2) == RESYNC_BYTES_S_MIN
-    )  # the load of copies is never taken for peace
+    assert node.serve(1, slower=1.5) == RESYNC_BYTES_S_MAX
+    assert node.serve(0.3, slower=2.1) == RESYNC_BYTES_S_MIN
+    # the load of copies is never taken for peace
+    assert node.serve(20, slower=2.1) == RESYNC_BYTES_S_MIN
     assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX)
 
 
@@ -85,3 +84,32 @@ def test_a_node_never_seen_in_peace_copies_at_half_speed_until_the_next_rest() -
     assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX / 2)
     node.serve(1, copies=False)
     assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX)
+
+
+def test_a_few_late_clients_are_enough_however_well_the_others_fare() -> None:
+    """The promise is about the tail: here the mean does not move."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(5)
+    for _ in range(50):
+        node.serve(0.01, slower=3)
+        pace = node.serve(0.04, slower=0.5)
+    assert pace == RESYNC_BYTES_S_MIN
+
+
+def test_one_stall_is_no_reason_to_crawl() -> None:
+    """Any disk has one now and then, with copies or without."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(5)
+    node.serve(0.01, slower=100)
+    assert node.serve(0.2) >= RESYNC_BYTES_S_MAX / 2
+
+
+def test_the_pace_outlasts_a_short_rest() -> None:
+    """Another holder had its turn: clients neither pay again for finding the pace, nor does the next resync inherit it."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(1, slower=3)
+    assert node.serve(1, slower=3, copies=False) == RESYNC_BYTES_S_MIN
+    assert node.serve(10, copies=False) == RESYNC_BYTES_S_MAX / 4
