@@ -11,6 +11,7 @@ import struct
 import threading
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -1201,6 +1202,31 @@ def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> N
         assert target.file(blob(2)).read_bytes() == source.file(blob(2)).read_bytes()
 
     run(tmp_path, 2, test)
+
+
+def test_copies_at_one_time_come_from_all_holders(tmp_path: Path) -> None:
+    """Whatever their ids: each holder gives at a pace of its own."""
+
+    async def test(made: list[Node]) -> None:
+        *holders, target = made
+        asked: set[str] = set()
+
+        async def note(name: str, _: int) -> None:
+            asked.add(name)
+
+        for holder in holders:
+            holder.server._pace = partial(note, holder.id)
+        ids = [BlobId(bytes([number]) + bytes(15)) for number in (1, 2)]
+        for one in ids:
+            written = await holders[0].write(one, body(SIZE), holders)
+        addresses = [holder.address for holder in holders]
+        pull = partial(target.reader.pull, size_bytes=SIZE, crc64=written.crc64, holders=addresses)
+
+        await asyncio.gather(*(pull(blob_id=one) for one in ids))
+
+        assert asked == {holder.id for holder in holders}
+
+    run(tmp_path, 3, test)
 
 
 def test_pull_a_bundle(tmp_path: Path) -> None:
