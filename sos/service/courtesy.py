@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LATE_TIMES: Final = 2.0  # the 90th percentile of calm waits, and longer than their 99th
+# Late is beyond the 99th percentile of calm waits, within so many times their 90th: an election may be among them.
+_LATE_TIMES_MIN: Final = 2.0
+_LATE_TIMES_MAX: Final = 4.0
 # With such a share of late ones the pace stays. Slow copies may cost less: they go on for longer.
 _LATE_SHARE_MIN: Final = 0.02
 _LATE_SHARE_MAX: Final = 0.08  # from half of the full pace on, which is that of one of two holders
@@ -32,6 +34,7 @@ _ANEW_AFTER_S: Final = 5.0  # without a copy: after a shorter rest the pace is w
 _ALONE_AFTER_S: Final = 0.5  # without a client
 _STEP_S: Final = 0.1
 _STEP_WAITS: Final = 12  # fewer say less: one stall of a disk makes the only two of a step late
+_WELL_AFTER_S: Final = 3.0  # without a late one: then few say enough
 
 
 class _Calm:
@@ -52,7 +55,7 @@ class _Calm:
         if self._late_s is None and self._waits:
             waits = sorted(self._waits)
             p90, p99 = (waits[(len(waits) - 1) * percent // 100] for percent in (90, 99))
-            self._late_s = max(_LATE_TIMES * p90, p99)
+            self._late_s = min(max(p99, _LATE_TIMES_MIN * p90), _LATE_TIMES_MAX * p90)
         return self._late_s
 
 
@@ -65,13 +68,19 @@ class Courtesy:
         self._pace = Pace(clock, bytes_s_max)
         self._calm = {"read": _Calm(), "write": _Calm()}
         self._waits = self._late = 0  # since the last step
-        self._client_at = self._copy_at = self._step_at = float("-inf")
+        self._borne_bytes_s = bytes_s_max * _FIRST_SHARE  # the pace whenever there are clients
+        self._clients = 0  # that wait now
+        self._client_at = self._late_at = self._copy_at = self._step_at = float("-inf")
         self._copies = 0  # that wait for their turn
 
     async def watch(self, kind: str, answer: Awaitable[T]) -> T:
         """``answer``, and notice how long it took."""
         started = self._clock.monotonic()
-        result = await answer
+        self._clients += 1
+        try:
+            result = await answer
+        finally:
+            self._clients -= 1
         self.waited(kind, self._clock.monotonic() - started)
         return result
 
@@ -83,13 +92,16 @@ class Courtesy:
             calm.add(seconds)
         elif (late_s := calm.late_s()) is not None:
             self._waits += 1
-            self._late += seconds > late_s
+            if seconds > late_s:
+                self._late += 1
+                self._late_at = now
 
     async def take(self, size_bytes: int) -> None:
         """Wait for the turn of ``size_bytes`` of a copy."""
         now = self._clock.monotonic()
         if now - self._step_at >= _STEP_S:
             self._pace.bytes_s = self.allowed_bytes_s()
+            self._borne_bytes_s = self._beside_clients(now)
             self._step_at = now
             self._waits = self._late = 0
         self._copies += 1
@@ -105,16 +117,19 @@ class Courtesy:
     def allowed_bytes_s(self) -> float:
         """What clients leave to copies now."""
         now = self._clock.monotonic()
-        if now - self._client_at > _ALONE_AFTER_S:
-            return self._bytes_s_max
-        wanted = self._pace.bytes_s
+        is_alone = not self._clients and now - self._client_at > _ALONE_AFTER_S
+        return self._bytes_s_max if is_alone else self._beside_clients(now)
+
+    def _beside_clients(self, now: float) -> float:
+        """The pace of the next step, by the waits of this one."""
+        wanted = self._borne_bytes_s
         if not self._copies and now - self._copy_at > _ANEW_AFTER_S:
             wanted = self._bytes_s_max * _FIRST_SHARE
         elif self._waits:
-            borne = max(_LATE_SHARE_MAX * min(2 * wanted / self._bytes_s_max, 1), _LATE_SHARE_MIN)
-            wanted *= exp(
-                _GAIN * (borne * self._waits - self._late) / max(self._waits, _STEP_WAITS)
-            )
+            share = max(_LATE_SHARE_MAX * min(2 * wanted / self._bytes_s_max, 1), _LATE_SHARE_MIN)
+            is_well = now - self._late_at > _WELL_AFTER_S
+            weight = 1 if is_well else min(self._waits / _STEP_WAITS, 1)
+            wanted *= exp(_GAIN * weight * (share - self._late / self._waits))
         elif all(calm.late_s() is None for calm in self._calm.values()):
             wanted = self._bytes_s_max / 2  # until the first rest of the resync
         return min(max(wanted, RESYNC_BYTES_S_MIN), self._bytes_s_max)

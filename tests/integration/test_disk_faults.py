@@ -168,6 +168,7 @@ def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) 
     with cluster.paused(away):
         _fail(leader, cluster, "journal")
 
+    assert ".seg" in _why(leader)
     leader.process = None
     cluster.start_node(leader)
     cluster.wait_ready()

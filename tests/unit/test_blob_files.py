@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import pytest
 
 from sos import failpoints
-from sos.blob.aligned import aligned_buffer, held_bytes
+from sos.blob.aligned import aligned_buffer, block_buffer, held_bytes, is_aligned
 from sos.blob.files import BlobFiles, prepare_directories
 from sos.blob.layout import QUARANTINE, TEMPORARY
 from sos.blob.pins import PIN_S
@@ -144,6 +144,7 @@ def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, is_dropped: bool) ->
             return b"".join([bytes(piece) async for piece in file.read(0, len(data))])
 
     assert bed.run(read()) == data
+    assert is_aligned(block_buffer(BLOCK_BYTES)), "each read would fall back to the cache"
 
 
 def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

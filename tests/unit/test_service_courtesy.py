@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import asyncio
+from contextlib import closing, suppress
 
 import pytest
 
@@ -113,3 +114,45 @@ def test_the_pace_outlasts_a_short_rest() -> None:
     node.serve(1, slower=3)
     assert node.serve(1, slower=3, copies=False) == RESYNC_BYTES_S_MIN
     assert node.serve(10, copies=False) == RESYNC_BYTES_S_MAX / 4
+
+
+def test_an_election_before_the_copies_is_no_measure_of_peace() -> None:
+    """A node's death brings both about."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(0.1, slower=500, copies=False)
+    assert node.serve(2, slower=5) == RESYNC_BYTES_S_MIN
+
+
+def test_clients_that_come_back_find_the_pace_that_they_left() -> None:
+    """Not the full one of the moment without them."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(2, slower=3)
+    for _ in range(4):
+        node.clock.advance(0.2)
+        node.copy()
+    assert node.serve(0.01, slower=3) == RESYNC_BYTES_S_MIN
+
+
+def test_a_client_that_still_waits_has_not_left() -> None:
+    """The copies may be what it waits for."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(2, slower=3)
+    with closing(node.courtesy.watch("write", asyncio.sleep(0))) as request:
+        request.send(None)
+        node.clock.advance(1)
+        assert node.courtesy.allowed_bytes_s() == RESYNC_BYTES_S_MIN
+    assert node.courtesy.allowed_bytes_s() == RESYNC_BYTES_S_MAX
+
+
+def test_few_clients_that_are_served_well_hold_nothing_up() -> None:
+    """Three rounds of requests a second, for a quarter of a minute."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(2, slower=3)
+    for _ in range(45):
+        node.clock.advance(0.32)
+        pace = node.serve(0.01)
+    assert pace == RESYNC_BYTES_S_MAX
