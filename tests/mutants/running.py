@@ -34,7 +34,7 @@ _REPORTS: Final = re.compile(
 )
 _PROMISE: Final = re.compile(r"\bP(?:1?[0-9]|2[0-2])\b")
 _REACHED: Final = "SOS_MUTANT_REACHED"
-_LONGER: Final = {"SOS_PROVE_MINUTES": "2"}  # it ends with the first finding
+_LONGER: Final = {"SOS_PROVE_MINUTES": "4"}  # it ends with the first finding
 _TRACER: Final = '''"""Tells whether any process came by the lines of a mutant; Python imports this file by its name."""
 import os, sys, threading
 _file, _first, _last, _told = os.environ["SOS_MUTANT_REACHED"].split("|")

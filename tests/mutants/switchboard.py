@@ -81,6 +81,7 @@ MUTANTS: Final = (
         _FROM_OUTSIDE,
         "crash/test_call_loops.py::test_nothing_is_lost_whichever_call_fails[put-1-power]",
         "integration/test_quorums.py::test_one_log_is_no_write",
+        seconds_max=300,  # from outside it is seen by chance, after a minute or two
     ),
     _mutant(
         "M2",
@@ -504,7 +505,7 @@ MUTANTS: Final = (
     _mutant(
         "M34",
         "request ids are forgotten with a snapshot",
-        "P4 P14",  # rows that are gone are missed at rest, before a resend misses them
+        "P4",
         "catalog/store.py",
         "        self._generation = generation\n        self._growth",
         "        self._generation = generation\n"
@@ -514,7 +515,7 @@ MUTANTS: Final = (
         "                cursor.delete()\n"
         "        self._growth",
         "unit/test_catalog_store.py::test_a_snapshot_is_the_catalog_and_becomes_a_new_generation",
-        _NODES,
+        "sim/test_directed.py::test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing",
     ),
     _mutant(
         "M35",

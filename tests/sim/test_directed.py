@@ -15,6 +15,7 @@ from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
 from sos.errors import EXIT_DAMAGE, OutcomeUnknown
 from sos.gateway import UseCases
 from sos.limits import MIB
+from sos.raft.api import Applied, ProposeOutcome
 from sos.service.requests import CopyRequest, Found, PutRequest, Target
 from tests.crash.calls import PATHS, Run
 from tests.crash.uploads import upload
@@ -258,3 +259,33 @@ def test_frames_that_the_network_repeats_end_their_connection(
     assert not any(end.is_open for end in repeated)
     run.until(run.cluster.is_whole)
     assert _store(run, b"later").record.etag == etag_of(b"later")
+
+
+def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing() -> None:
+    """P4: the member that got the copy has never seen the first one."""
+    run = Run(PATHS["install"])
+    cluster = run.cluster
+    with listening(cluster), closing(cluster):
+        run.begin()
+        run.machine.kill()
+        index = run.ask(partial(_put, b"first")).commit_index
+        leader = cluster.leader()
+        assert leader is not None
+        assert leader.journal is not None
+        assert leader.member is not None
+        ((command, _, _),) = leader.journal.read_entries(index, 1, MIB)
+        run.ask(partial(_put, b"second"))
+        PATHS["install"].prepare(run)
+        run.machine.start()
+        run.until(cluster.is_whole)
+        assert cluster.world.counts["core.snapshot.installed install"]
+
+        outcomes: list[ProposeOutcome] = []
+        leader.loops()[0].call_soon(leader.member.raft.propose, command[1:], outcomes.append)
+        cluster.world.run_for(0.2)
+
+        found = cluster.call(_find, run.machine.gateways[0])
+        assert cluster.world.wait_for(lambda: bool(found), 5.0)
+        assert isinstance(outcomes[0], Applied)
+        assert found[0].record.etag == etag_of(b"second")
+        cluster.watch.check()
