@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 # Late is beyond the 99th percentile of calm waits, within so many times their 90th: an election may be among them.
 _LATE_TIMES_MIN: Final = 2.0
-_LATE_TIMES_MAX: Final = 4.0
+_LATE_TIMES_MAX: Final = 2.5
 # With such a share of late ones the pace stays. Slow copies may cost less: they go on for longer.
 _LATE_SHARE_MIN: Final = 0.02
 _LATE_SHARE_MAX: Final = 0.08  # from half of the full pace on, which is that of one of two holders

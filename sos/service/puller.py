@@ -153,8 +153,8 @@ class Puller:
         """What is asked for together: small blobs of one holder, every other blob alone."""
         groups: list[_Group] = []
         open_ones: dict[NodeId, _Group] = {}
-        # By directory, as files are spread: those of one bundle need few of these synced.
-        for record, holders in sorted(wanted, key=lambda named: named.record.blob[-1]):
+        # In the order of their rows: a report of them changes few pages of the catalog, and reads wait for each.
+        for record, holders in wanted:
             source = None
             if record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES:
                 source = self._bundles.source(record.blob, self._members.of(holders))
