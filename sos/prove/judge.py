@@ -36,6 +36,7 @@ ANSWERS_MIN = 10
 _SUSPECTS_MAX = 20
 _TAKEN_APART_MAX = 60  # in all: each may take seconds
 _TRIES_MAX = 20_000  # whether refused writes explain something: there may be many
+_ORDERS_MAX = 200_000  # beginnings of an order, where not all can be tried
 _MIXED_MAX = 3  # of those that break nothing but extras, and only the same ones
 # The requests, with their condition, that a property needs an answer to.
 _ASKED: dict[Property, tuple[tuple[Kind, str], ...]] = {
@@ -107,6 +108,7 @@ class Judge:
     joined: int = 0  # uploads of several parts whose object was read
     unexplained: int = 0  # groups that no order explains
     unexamined: int = 0  # of them: they break more than is known, and were not taken apart
+    _tangled: set[Property] = field(default_factory=set)  # by what stayed undecided
     _direct: list[tuple[Property, Finding]] = field(default_factory=list)
     _suspects: list[list[Op]] = field(default_factory=list)
     _mixed: list[list[Op]] = field(default_factory=list)  # these break nothing but extras
@@ -123,34 +125,16 @@ class Judge:
         self.answers[Property.ETAG] += sum(1 for _ in cell.comparable_labels())
         self.unread.update((_written(op), op.key) for op in cell.unread())
         for group in groups(cell.history()):
-            try:
-                culprit = find_culprit(group)
-                if culprit is not None and any(op.is_doubtful for op in group):
-                    group = [op for op in group if not op.is_doubtful]
-                    culprit = find_culprit(group)
-                if culprit is None:
-                    self._count(group, set(Property))
-                    continue
-                is_mixed = breaks_only_extras(group)
-            except Undecided:
-                if finds_order(group, tries_max=_TRIES_MAX):
-                    self._count(group, set(Property))
-                else:
-                    self.undecided += 1
-                continue
-            self.unexplained += 1
-            if not is_mixed and self._take_done_refusal(group, cell):
-                continue
-            if is_mixed:
-                alike = [one for one in self._mixed if _several(one) == _several(group)]
-                is_one_more = len(alike) < _MIXED_MAX
+            is_explained = _is_explained(group)
+            if not is_explained and any(op.is_doubtful for op in group):
+                group = [op for op in group if not op.is_doubtful]
+                is_explained = _is_explained(group)
+            if is_explained:
+                self._count(group, set(Property))
+            elif is_explained is None:
+                self._leave_open(group)
             else:
-                is_one_more = len(self._suspects) < _SUSPECTS_MAX
-            if is_one_more or self._is_news(group):
-                (self._mixed if is_mixed else self._suspects).append(group)
-                self._count(group, self._take_apart(group, self._liars()))
-            elif is_mixed:
-                self._count(group, set(Property) - EXTRAS)
+                self._take_broken(group, cell)
 
     def broken(self) -> set[Property]:
         """What is known to be violated so far."""
@@ -166,13 +150,40 @@ class Judge:
                 self._take_apart(group, liars)
         return [self._rule_on(one, tally) for one in Property]
 
+    def _take_broken(self, group: list[Op], cell: Cell) -> None:
+        """No order explains ``group``."""
+        self.unexplained += 1
+        try:
+            is_mixed = breaks_only_extras(group)
+        except Undecided:
+            is_mixed = False
+        if not is_mixed and self._take_done_refusal(group, cell):
+            return
+        if is_mixed:
+            alike = [one for one in self._mixed if _several(one) == _several(group)]
+            is_one_more = len(alike) < _MIXED_MAX
+        else:
+            is_one_more = len(self._suspects) < _SUSPECTS_MAX
+        if is_one_more or self._is_news(group):
+            (self._mixed if is_mixed else self._suspects).append(group)
+            self._count(group, self._take_apart(group, self._liars()))
+        elif is_mixed:
+            self._count(group, set(Property) - EXTRAS)
+
+    def _leave_open(self, group: list[Op]) -> None:
+        """A lie may be in it: nothing that its answers could have broken has held."""
+        self.undecided += 1
+        self._tangled.update({one for _, decided in decisions(group) for one in decided})
+        if any(op.at_rest for op in group):  # a write that is lost looks like one that was deleted
+            self._tangled.update({Property.KEPT, Property.DELETED})
+
     def _is_news(self, group: list[Op]) -> bool:
         """Whether ``group`` shows a further lie, and there is time left to find out which."""
         try:
             if not breaks_more(group, frozenset(one for one, _ in self._found)):
                 return False
         except Undecided:
-            self.undecided += 1
+            self._leave_open(group)
             return False
         has_time = len(self._suspects) + len(self._mixed) < _TAKEN_APART_MAX
         self.unexamined += not has_time
@@ -280,6 +291,8 @@ class Judge:
         """
         if self.unexamined:
             return f"{self.unexamined} broken histories were not taken apart"
+        if one in self._tangled:
+            return f"{self.undecided} histories were too tangled to judge"
         if has_failed and one in _MUST_SUCCEED and self.answers[one] and not self.successes[one]:
             return "it never succeeded"
         unread = sum(own is one for own, _ in self.unread)
@@ -320,14 +333,19 @@ class Judge:
         if needed in self.broken():
             return _untold(one, answers, needed)
         few = f"only {answers} answers could be judged" if answers else "no answer could be judged"
-        if doubt:
-            few = doubt
-        elif self.undecided:
-            few += f", {self.undecided} histories were too tangled"
+        why = doubt or few
         return Ruling(
             property=one, verdict=Verdict.INCONCLUSIVE, answers=answers,
-            reason=f"{few}: {reason}" if reason else few,
+            reason=f"{why}: {reason}" if reason else why,
         )  # fmt: skip
+
+
+def _is_explained(group: list[Op]) -> bool | None:
+    """Whether some order explains every answer; None: there are too many to try, and none was found."""
+    try:
+        return find_culprit(group) is None
+    except Undecided:
+        return finds_order(group, tries_max=_ORDERS_MAX) or None
 
 
 def _untold(one: Property, answers: int, needed: Property) -> Ruling:

@@ -44,6 +44,8 @@ def step_for(op: Op, index: Mapping[str, int]) -> Step:
     if op.kind is Kind.PUT:
         return lambda s: _put(s, at, op.value)
     if op.kind is Kind.DELETE:
+        if changes_nothing(op):  # some stores say 404 where S3 says 204
+            return lambda s: s if s[at] is None else None
         return lambda s: _put(s, at, None)
     if op.kind in (Kind.GET, Kind.HEAD):
         return lambda s: s if s[at] == op.answer else None

@@ -76,7 +76,7 @@ def limits(report: Report) -> list[str]:
         )
     if report.undecided:
         found.append(
-            f"{report.undecided} histories were too tangled to judge; they count for nothing."
+            f"{report.undecided} histories were too tangled to judge; what they are about is not called held."
         )
     found += [f"Not tried as it should have been: {doubt}." for doubt in report.doubts]
     return found + [f"Note: {note}" for note in report.notes]

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.prove.judge import Finding, Verdict
+from sos.prove.properties import Property
 from sos.prove.run import Plan, Report, Run
 from sos.prove.s3 import Endpoint
 from sos.prove.story import tell
@@ -20,7 +21,10 @@ class Proof:
     """Begins at once, and asks until ``end``."""
 
     def __init__(self, nodes: Sequence[TestNode], credentials: Credentials) -> None:
-        endpoints = [Endpoint(name=node.name, host=node.host, port=node.s3_port) for node in nodes]
+        endpoints = [
+            Endpoint(name=node.name, host=node.host, port=node.s3_port, refuses_by_503=True)
+            for node in nodes
+        ]
         self._run = Run(
             Plan(
                 endpoints=tuple(endpoints), credentials=credentials, seconds=0.0,
@@ -32,7 +36,7 @@ class Proof:
         self.operations = 0
 
     async def end(self) -> list[str]:
-        """What was violated, each with its shortest history."""
+        """What was violated, each with its shortest history; and what kept it from looking."""
         self._run.may_end.set()
         report = await self._report
         self.operations = report.operations
@@ -41,6 +45,10 @@ class Proof:
             if ruling.verdict is Verdict.VIOLATED:
                 story = "" if ruling.finding is None else _story(ruling.finding)
                 problems.append(f"proof: {ruling.property.name}: {ruling.reason}\n{story}")
+        if report.undecided:
+            problems.append(f"proof: {report.undecided} histories are too hard to judge")
+        if not self._run.judge.answers[Property.MULTIPART]:
+            problems.append(f"proof: no upload in parts was judged: {report.notes}")
         return problems
 
 

@@ -35,6 +35,8 @@ def effect(state: dict[str, str], op: Op) -> tuple[Seen, ...]:
         return (value,) if value is None else (value, UNSEEN)
     if op.kind in _UPLOADS:
         return _upload_effect(state, op)
+    if op.kind is Kind.DELETE and op.key not in state:
+        return ("ok", "404")
     answer = verdict(op.condition, state.get(op.key)) if op.kind in _CONDITIONAL else "ok"
     if answer == "ok":
         if op.kind in (Kind.PUT, Kind.CONDITIONAL_PUT):
@@ -163,7 +165,7 @@ def _drawn_answer(
         return r.choice(["ok", "412", "404", UNMET]), None
     if op.kind is Kind.COMPLETE:
         return r.choice(["ok", "ok", "404", "400", *(["412"] if op.condition else [])]), None
-    if op.kind in (Kind.PART, Kind.ABORT):
+    if op.kind in (Kind.PART, Kind.ABORT, Kind.DELETE):
         return r.choice(["ok", "ok", "404"]), None
     return "ok", None
 

@@ -11,7 +11,7 @@ import pytest
 
 from sos.prove.history import UNMET, Kind, Op
 from sos.prove.judge import Judge, Verdict
-from sos.prove.linearizability import find_culprit
+from sos.prove.linearizability import Undecided, find_culprit
 from sos.prove.load import Tally
 from sos.prove.properties import Property
 from sos.prove.recording import Cell
@@ -31,6 +31,8 @@ def _take(judge: Judge, *ops: Op, times: int = 30) -> None:
     for _ in range(times):
         cell = Cell("any", "", ("a",), started=0.0)
         cell.ops = [replace(op, id=n, called=n, returned=n + 0.5) for n, op in enumerate(ops)]
+        for op in ops:
+            cell.learn(op.value, op.value)  # its ETag, as conditions name it
         judge.take(cell)
 
 
@@ -72,7 +74,7 @@ def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
 def test_one_order_decides_where_there_are_too_many(
     monkeypatch: pytest.MonkeyPatch, last: str, undecided: int
 ) -> None:
-    """Many writes waited for one election. Without such an order the history counts for nothing."""
+    """Many writes waited for one election. Without such an order a lie may be in it, however many others are fine."""
     monkeypatch.setattr("sos.prove.judge.find_culprit", partial(find_culprit, expansions_max=20))
     judge, cell = Judge(), Cell("any", "", ("a",), started=0.0)
     cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
@@ -82,3 +84,35 @@ def test_one_order_decides_where_there_are_too_many(
     judge.take(cell)
 
     assert (judge.undecided, bool(judge.answers[Property.GET])) == (undecided, not undecided)
+    _take(judge, _PUT, _GET, _SWAP)
+    verdicts = _verdicts(judge, Tally())
+    assert verdicts[Property.GET] is (Verdict.INCONCLUSIVE if undecided else Verdict.HELD)
+    assert verdicts[Property.SWAP] is Verdict.HELD
+
+
+def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That is whether it breaks only what S3 does not promise."""
+
+    def too_hard(_: list[Op]) -> bool:
+        raise Undecided
+
+    monkeypatch.setattr("sos.prove.judge.breaks_only_extras", too_hard)
+    judge = Judge()
+    _take(judge, _PUT, replace(_GET, at_rest=True))
+    _take(judge, _PUT, _op(Kind.GET, None, at_rest=True), times=1)
+
+    assert _verdicts(judge, Tally())[Property.KEPT] is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize("later", ["w1", None])
+def test_a_delete_that_misses_what_is_there_is_a_lie(later: str | None) -> None:
+    """404 is an answer about the key, whatever is read afterwards."""
+    judge = Judge()
+    _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)
+    assert not judge.broken()
+
+    _take(judge, _PUT, _GET, _op(Kind.DELETE, "404"), _op(Kind.GET, later, at_rest=True), times=1)
+
+    assert Verdict.VIOLATED in _verdicts(judge, Tally()).values()
