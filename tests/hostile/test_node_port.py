@@ -173,7 +173,7 @@ def test_garbage_is_closed_and_peers_go_on(garbage: bytes) -> None:
 
 
 def test_a_pickle_runs_nowhere(tmp_path: Path) -> None:
-    """pysyncobj.md D8: no pickle is reachable from the socket, before or after the handshake."""
+    """P20, pysyncobj.md D8: no pickle is reachable from the socket, before or after the handshake."""
 
     async def scenario() -> None:
         async with _pair() as (one, _two):

@@ -485,9 +485,12 @@ MUTANTS: Final = (
         "M32",
         "a condition is judged before the log, not in apply",
         "P2",
-        "catalog/rules/conditions.py",
-        "    match = condition.if_match\n",
-        "    if current is None or current is not None:\n        return None\n    match = condition.if_match\n",
+        "catalog/rules/object.py",
+        "        or write_refusal(command.condition, current)\n"
+        "        or lock_refusal(bucket, command.lock, command.modified_ms)\n"
+        "    )\n    if refusal is not None:\n        return Decision(refusal)\n    body =",
+        "        or lock_refusal(bucket, command.lock, command.modified_ms)\n"
+        "    )\n    if refusal is not None:\n        return Decision(refusal)\n    body =",
         "unit/test_catalog_rules.py::test_conditions_on_writes",
         _NODES,
         _FROM_OUTSIDE,
@@ -642,10 +645,11 @@ MUTANTS: Final = (
         "M46",
         "the node port reads pickles",
         "P20",
-        "raft/frames.py",
-        "import hmac\nimport struct\n",
-        "import hmac\nimport pickle\nimport struct\n",
-        "hostile/test_node_port.py::test_no_pickle_is_imported_by_the_transport",
+        "raft/messages.py",
+        "    if frame[:1] == APP_BYTE:\n",
+        "    if frame[:1] == b'\\x80':\n        import pickle\n\n        pickle.loads(frame)\n"
+        "    if frame[:1] == APP_BYTE:\n",
+        "hostile/test_node_port.py::test_a_pickle_runs_nowhere",
         "unit/test_raft_engine.py::test_nothing_of_ours_unpickles",
     ),
     _mutant(
