@@ -1,4 +1,4 @@
-"""What a resync had copied of a large blob when its process or all sources ended: the next attempt goes on there.
+"""What a resync had copied of a blob when its process or all sources ended: the next attempt goes on there.
 
 Nothing is synced. After a power loss the bytes may be others: whoever goes on compares the whole with the catalog.
 """
@@ -11,7 +11,6 @@ from sos.blob.layout import BEGUN, blob_id_of_name, blob_path
 from sos.catalog.model import BlobId
 from sos.disk import Disk
 from sos.errors import Corruption
-from sos.limits import BLOCK_BYTES
 
 
 class DamagedCopy(Corruption):
@@ -41,14 +40,17 @@ class BegunCopies:
         kept = self._path(blob_id.hex())
         size_bytes = self._size(path)  # none, if there was no descriptor to make it with
         is_here = self._disk.exists(blob_path(self._directory, blob_id))
-        if is_here or size_bytes < BLOCK_BYTES or size_bytes < self._size(kept):
+        if is_here or not size_bytes or size_bytes < self._size(kept):
             return False
         return self._moves(path, kept)
 
+    def has(self, blob_id: BlobId) -> bool:
+        """Whether anything is kept of ``blob_id``."""
+        return self._disk.exists(self._path(blob_id.hex()))
+
     def take(self, blob_id: BlobId, path: str) -> bool:
         """Give what is kept of ``blob_id`` the name ``path``; one of several that ask gets it."""
-        kept = self._path(blob_id.hex())
-        return self._disk.exists(kept) and self._moves(kept, path)
+        return self.has(blob_id) and self._moves(self._path(blob_id.hex()), path)
 
     def forget_old(self) -> int:
         """Remove what was here as it is at the last call, too: nobody goes on with it. How many files."""

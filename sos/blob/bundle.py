@@ -88,18 +88,23 @@ class BundleReader:
     async def pull(self, source: PeerAddress, wanted: Sequence[WantedBlob]) -> frozenset[BlobId]:
         """Those of ``wanted`` that were copied from ``source``: each verified, and durable when this returns.
 
-        What is left out is here already, or must be asked for alone. Raises: FatalStop.
+        What is left out is here already, or begun, or must be asked for alone. Raises: FatalStop.
         """
-        absent = set(await self._files.absent([one.blob_id for one in wanted]))
-        by_id = {one.blob_id: one for one in wanted if one.blob_id in absent}
+        new = set(await self._files.not_begun([one.blob_id for one in wanted]))
+        by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
         if not by_id:
             return frozenset()
         received: list[SmallBlob] = []
         try:
             await self._receive(source, by_id, received)
         except (Unavailable, Corruption) as error:
-            # What came before need not come again.
             log.info("resync.bundle.broken", peer=source.node, why=str(error))
+        finally:
+            # What came need not come again, also if this is cancelled because the leader that asked has died.
+            stored = await self._store(received)
+        return stored
+
+    async def _store(self, received: Sequence[SmallBlob]) -> frozenset[BlobId]:
         if not received:
             return frozenset()
         try:

@@ -14,7 +14,7 @@ from typing import Final, Self
 from sos.blob.bad_copies import BadCopies
 from sos.blob.begun import DamagedCopy
 from sos.blob.files import BlobFiles
-from sos.blob.format import block_size
+from sos.blob.format import block_count, block_size
 from sos.blob.handshake import PeerAddress
 from sos.blob.peer_client import PeerClient
 from sos.blob.peer_errors import NotHere
@@ -154,7 +154,7 @@ class BlobReader:
         holders: Sequence[PeerAddress],
         pace: Pace = at_once,
     ) -> int:
-        """Bring a replica to this disk from ``holders``; how many bytes were copied: 0 if a sound one is here.
+        """Bring a replica to this disk from ``holders``; how many bytes were copied: 0 if all were here.
 
         ``pace``: waited for with the bytes of each block, read here or elsewhere. Raises: as ``open``; DiskFull, FatalStop.
         """
@@ -195,7 +195,8 @@ class BlobReader:
         size_bytes, stop = wanted.size_bytes, wanted.block_count
         async with self._files.create(wanted.blob_id, is_copy=True) as sink:
             begun = await sink.go_on(size_bytes, pace) if goes_on else 0
-            async with aclosing(self._blocks(wanted, begun, stop, local=False)) as blocks:
+            first = block_count(begun)
+            async with aclosing(self._blocks(wanted, first, stop, local=False)) as blocks:
                 async for block in blocks:
                     await sink.write(block)
                     hit("resync.blob.partial")
@@ -204,7 +205,7 @@ class BlobReader:
                 error = DamagedCopy if begun else Corruption  # the power failed since
                 raise error(f"blob {wanted.blob_id.hex()}: the blocks are not the whole")
             await sink.commit()
-            return size_bytes - begun * BLOCK_BYTES
+            return size_bytes - begun
 
     async def _has_sound(self, wanted: _Wanted, pace: Pace) -> bool:
         """Whether a copy is here that nobody counts yet, and every byte of it is right.
@@ -387,4 +388,4 @@ class _Wanted:
         self.size_bytes = size_bytes
         self.crc64 = crc64
         self.holders = holders
-        self.block_count: Final = -(-size_bytes // BLOCK_BYTES)
+        self.block_count: Final = block_count(size_bytes)

@@ -165,6 +165,13 @@ class BlobFiles:
             lambda: [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
         )
 
+    async def not_begun(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        """Those of which nothing is here: no file, and no copy to go on with."""
+        absent = await self.absent(blob_ids)
+        return await self._threads.submit(
+            lambda: [b for b in absent if not self._spool.begun.has(b)]
+        )
+
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
         """Those of ``blob_ids`` that are here, sound and not larger than ``bytes_max``, at most one block."""
         return await self._threads.submit(
@@ -302,7 +309,7 @@ class BlobFiles:
 
     # --- start, space, end ------------------------------------------------------------------------
     async def remove_leftovers(self) -> int:
-        """Remove what dead processes left half written or half unlinked; how many files. Large copies under way are kept.
+        """Remove what dead processes left half written or half unlinked; how many files. Copies under way are kept.
 
         Runs at every start of a gateway; what living siblings write is told by their locks. Also makes every name durable
         that a dead process renamed but did not sync.

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from sos.blob.begun import copy_name
 from sos.blob.format import BlockChecksums, Buffer, encode_tail
 from sos.blob.layout import blob_directory, blob_path
 from sos.blob.reading import CachedFile, OpenedFile
@@ -38,7 +39,7 @@ def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
     try:
         spool.check_space()
         for blob in blobs:
-            path = f"{spool.temporary_directory}/{spool.new_name()}"
+            path = f"{spool.temporary_directory}/{copy_name(spool.new_name(), blob.blob_id)}"
             file = disk.create(path)
             written.append((blob.blob_id, path, file))
             checksums = BlockChecksums()
@@ -65,7 +66,7 @@ def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
         for _, _, file in written:
             file.close()
         for _, path, _ in written[moved:]:
-            with suppress(OSError):  # else the next start removes it
+            with suppress(OSError):  # else the next start finds it
                 disk.unlink(path)
 
 

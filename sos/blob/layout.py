@@ -2,7 +2,7 @@
 
 ``00`` .. ``ff``   blobs: one file each, named by the id in hex, in the directory of the id's last byte
 ``tmp/TOKEN/``     what one process is writing or unlinking; ``tmp/TOKEN.lock`` is held while that process lives
-``begun/``         large copies that were interrupted, see ``begun.py``
+``begun/``         copies that were interrupted, see ``begun.py``
 ``quarantine/``    replicas that failed their checks, see ``quarantine.py``
 ``pins/``          readers' pins, see ``pins.py``
 

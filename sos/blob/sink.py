@@ -6,12 +6,13 @@ import asyncio
 import errno
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self, runtime_checkable
 
 from sos.blob.aligned import PAGE_BYTES, held_bytes, is_aligned
 from sos.blob.begun import BegunCopies, DamagedCopy, copy_name
-from sos.blob.format import BlockChecksums, Buffer, encode_tail
+from sos.blob.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
 from sos.blob.layout import blob_directory, blob_path
 from sos.blob.reading import CachedFile
 from sos.blob.threads import DiskThreads
@@ -118,18 +119,20 @@ class BlobSink:
             await self.abort(keeps=self._is_copy and ended_early)
 
     async def go_on(self, size_bytes: int, pace: Pace) -> int:
-        """Begin with what an earlier copy of the blob, of ``size_bytes``, left here; how many whole blocks that is.
+        """Begin with what an earlier copy of the blob, of ``size_bytes``, left here; how many bytes: all, or whole blocks.
 
         They are read again, but against nothing: compare ``crc64`` before ``commit``. Raises: DamagedCopy, Unavailable.
         """
         await self._in_thread(self._take_begun)
         if self._file is None:
             return 0
-        count = min(self._file.size(), size_bytes) // BLOCK_BYTES
-        for _ in range(count):
-            await self._in_thread(self._read_again)
-            await pace(BLOCK_BYTES // _READ_AGAIN_SHARE)
-        return count
+        found = self._file.size()
+        kept = size_bytes if found >= size_bytes else found - found % BLOCK_BYTES
+        for index in range(block_count(kept)):
+            count = block_size(kept, index)
+            await self._in_thread(partial(self._read_again, count))
+            await pace(count // _READ_AGAIN_SHARE)
+        return kept
 
     async def write(self, data: Buffer, crc: int | None = None) -> None:
         """Take the next piece; returns while the disk still works, waits only when ``QUEUED_BYTES_MAX`` are behind.
@@ -230,16 +233,16 @@ class BlobSink:
         except OSError as error:
             raise _begun_error(error, temporary) from error
 
-    def _read_again(self) -> None:
-        """The next block of what was there, as the disk has it: after a failed sync memory may still show what was lost."""
+    def _read_again(self, count: int) -> None:
+        """The next ``count`` bytes of what was there, as the disk has it: after a failed sync memory may still show what was lost."""
         assert self._file is not None
         if isinstance(self._file, CachedFile):
             self._file.drop_cache()
         try:
-            self._checksums.update(self._file.pread(BLOCK_BYTES, self._offset))
+            self._checksums.update(self._file.pread(count, self._offset))
         except OSError as error:
             raise _begun_error(error, self._temporary) from error
-        self._offset += BLOCK_BYTES
+        self._offset += count
 
     def _new_temporary(self) -> str:
         spool, name = self._spool, self._spool.new_name()

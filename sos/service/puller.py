@@ -1,8 +1,7 @@
 """The member's side of a resync: it brings the blobs that the leader names to its disk, and reports them itself.
 
 What it could not get it reports too: after a full comparison the owed list is exact (protocols.md 4.1). A copy that is here
-is never pulled again, and a large one goes on where it stopped: a kill of any side repeats at most four bundles of 32 small
-blobs, and twelve others of up to one block (``RESYNC_PARALLEL``).
+is never pulled again, with or without its name, and a large one goes on where it stopped (docs/decisions/0056).
 """
 
 from __future__ import annotations

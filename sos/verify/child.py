@@ -196,7 +196,7 @@ def _files(directory: Path, teller: Teller) -> Iterator[BlobId]:
                 yield blob
     for name, what in (
         (TEMPORARY, "half written files of a process that was killed: the next start removes them"),
-        (BEGUN, "large copies that a resync had begun: it goes on with them"),
+        (BEGUN, "copies that a resync had begun: it goes on with them"),
         (
             QUARANTINE,
             "replicas that failed their checks stay here until their blobs have enough good ones",

@@ -262,7 +262,7 @@ def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
 
     async def next_life() -> bytes:
         async with _files(disk).create(BLOB, is_copy=True) as sink:
-            assert await sink.go_on(len(content), at_once) == 3
+            assert await sink.go_on(len(content), at_once) == len(content)
             return sink.crc64
 
     asyncio.run(one_life())

@@ -131,8 +131,8 @@ def test_a_resync_goes_on_after_its_target_died_with_a_bundle(cluster: Cluster, 
     _check_whole(cluster, away, written)
     assert {blob: _inode(away, blob) for blob in had} == had
     pulled = pulled_blobs(away)  # by the gateway that lives now
-    assert pulled <= len(written) - len(had)
-    assert had or pulled == len(written)
+    # The bundle that it died with was whole, with or without names, and had two blobs at least.
+    assert pulled <= len(written) - max(len(had), 2)
 
 
 def _inode(node: TestNode, blob: BlobId) -> int:

@@ -1139,6 +1139,61 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
+@pytest.mark.parametrize("size", [20_000, MIB, MIB + 5])
+def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size: int) -> None:
+    """Scenario 57: the process was killed before the sync; no source is needed any more."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = await source.put(blob(1), body(size))
+        BundleServer(source.files).serve(source.server)
+        leftover = target.path / TEMPORARY / "killed"
+        leftover.mkdir()
+        (leftover / f"0123.{blob(1).hex()}").write_bytes(body(size))
+        await target.files.remove_leftovers()
+
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        assert not await bundles.pull(source.address, [WantedBlob(blob(1), size, stored.crc64)])
+        await source.stop_serving()
+        copied = await target.reader.pull(
+            blob_id=blob(1), size_bytes=size, crc64=stored.crc64, holders=[source.address]
+        )
+
+        assert copied == 0
+        assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
+        assert target.stored() == [blob(1).hex()]
+
+    run(tmp_path, 2, test)
+
+
+def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
+    """Scenario 57: the leader that asked for it died; the next one asks for the rest alone."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = [await source.put(blob(number), body(20_000)) for number in (1, 2)]
+        first_is_sent, turns = asyncio.Event(), iter((True, False))
+
+        async def pace(_: int) -> None:
+            if not next(turns):
+                first_is_sent.set()
+                await asyncio.Future()
+
+        BundleServer(source.files, pace=pace).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
+        pulling = asyncio.create_task(bundles.pull(source.address, wanted))
+        await first_is_sent.wait()
+        await target.peers.inventory(source.address, None, 1, comparison="")  # comes after it
+
+        pulling.cancel()
+        await asyncio.wait((pulling,))
+
+        assert target.stored() == [blob(1).hex()]
+
+    run(tmp_path, 2, test)
+
+
 def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -> None:
     """P7: nothing of it was synced, so the whole is compared with the catalog."""
 
