@@ -287,5 +287,6 @@ def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing(
         found = cluster.call(_find, run.machine.gateways[0])
         assert cluster.world.wait_for(lambda: bool(found), 5.0)
         assert isinstance(outcomes[0], Applied)
+        assert cluster.world.counts["deduplicated"] == 1
         assert found[0].record.etag == etag_of(b"second")
         cluster.watch.check()

@@ -31,7 +31,7 @@ from sos.raft.messages import (
     encode_members,
 )
 from sos.raft.node import RaftNode
-from sos.raft.snapshot import SnapshotPoint
+from sos.raft.snapshot import InstallDecision, SnapshotPoint
 from tests.faults.simdisk import SimDisk
 from tests.sim.bed import JOURNAL, Bed, BedSettings, Crash, Host
 from tests.sim.schedule import take_all_back
@@ -587,6 +587,42 @@ def test_a_late_copy_leaves_what_was_acknowledged_after_it() -> None:
     near.run(lambda raft: raft.install(point, leader.machine.members, lambda: None))
 
     assert near.journal.last_index == last
+    bed.settle()
+
+
+@pytest.mark.parametrize("decision", [InstallDecision.IGNORE, InstallDecision.RAISE_COMMIT])
+def test_a_fetched_copy_that_the_log_has_overtaken_is_refused(decision: InstallDecision) -> None:
+    """P1, faults.md 3.3 ("install refused"): its entries came meanwhile, with or without word that they are committed."""
+    bed, leader, (near, _) = _ready()
+    bed.copy_starts_in_s, bed.fetch_s_max = lambda host, source: 0.0, 0.1
+    bed.network.delay_s = (0.003, 0.0031)
+    before = leader.machine.index
+    bed.write(leader)
+    assert bed.world.wait_for(lambda: _raft(leader).commit_index > before, 1.0, step_s=0.0001)
+    near.paused = decision is InstallDecision.RAISE_COMMIT
+    bed.world.run_for(0.1)
+    near._need_snapshot(leader.name, before)
+    bed.world.run_for(0.2)
+
+    assert bed.world.counts[f"snapshot_{decision.value}"] == 1
+    assert not bed.world.counts["snapshot_install"]
+    bed.heal()
+    bed.settle()
+
+
+def test_a_torn_tail_is_cut_and_nothing_acknowledged_with_it() -> None:
+    """Scenario 52; P1, faults.md 3.3 ("torn tail cut"): the power goes between a write of several sectors and its sync."""
+    bed, leader, (near, _) = _ready()
+    for _ in range(30):  # each time it is drawn which sectors stay
+        near.power_fails_at_write = True
+        bed.write(leader, padding=600)
+        assert bed.world.wait_for(lambda: not near.is_up, 1.0)
+        bed.heal()
+        bed.settle()
+
+    assert bed.world.counts["torn_tail"]
+    bed.power_cut_everywhere()
+    bed.heal()
     bed.settle()
 
 

@@ -158,6 +158,20 @@ def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
         file.pwrite(b"x", 0)
 
 
+def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 43: no simulation runs this loop, the simulated disk stands in its place."""
+    pwrite = os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, data[:3], offset))
+    file = SystemDisk().create(str(tmp_path / "a"))
+
+    file.pwrite(b"0123456789", 2)
+
+    file.close()
+    assert (tmp_path / "a").read_bytes() == bytes(2) + b"0123456789"
+
+
 def test_a_failed_sync_stops_the_process() -> None:
     """Guards design 11: a failed fsync is FatalStop with EXIT_DISK (a pipe cannot be synced)."""
     reading, writing = os.pipe()

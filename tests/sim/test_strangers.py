@@ -1,0 +1,161 @@
+"""Whole nodes beside one that is not like them: a twin, a node of another cluster, an older release."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from functools import partial
+from unittest import mock
+
+import pytest
+
+from sos import levels
+from sos.catalog.answers import Done
+from sos.catalog.model import AccessKeyId, Versioning
+from sos.core.rounds import Rounds
+from sos.errors import NotYet, Unavailable
+from sos.gateway import UseCases
+from sos.raft.handshake import RefusalCode
+from sos.settings import parse_address
+from tests.crash.calls import PATHS, Run, _read
+from tests.sim.nodes.checks import Watch
+from tests.sim.nodes.clients import BUCKET
+from tests.sim.nodes.cluster import ACCESS_KEY
+from tests.sim.nodes.machine import Machine
+from tests.sim.nodes.schedule import listening
+
+
+@contextmanager
+def _image_of(source: Machine, run: Run, host: str) -> Iterator[Machine]:
+    """A machine at ``host`` in the network of ``run``, with an image of a stopped node's disk: even the inodes are the same."""
+    cluster, old = run.cluster, source.config.node.data
+    node = replace(
+        source.config.node,
+        data=f"{run.machine.config.node.data}-image",
+        listen=parse_address(f"{host}:9300"),
+        blob_listen=parse_address(f"{host}:9301"),
+    )
+    image = Machine(
+        world=cluster.world,
+        streams=cluster.streams,
+        config=replace(source.config, node=node),
+        watcher=Watch(cluster.world),
+    )
+    source.catalog.close()
+    shutil.copytree(old, node.data, dirs_exist_ok=True)
+    image.disk = source.disk.clone()
+    if not image.disk.exists(str(cluster.home)):
+        image.disk.mkdir(str(cluster.home))
+    image.disk.rename(old, node.data)
+    try:
+        yield image
+    finally:
+        image.kill()
+        image.catalog.close()
+
+
+def _check_stays_outside(run: Run, stranger: Machine, why: RefusalCode) -> None:
+    """The others go on under their leader; it is told why, gets no entry, and answers no client."""
+    world, leader = run.cluster.world, run.cluster.leader()
+    assert leader is not None
+    assert leader.member is not None
+    term = leader.member.raft.term
+    stranger.start()
+    run.until(lambda: stranger.member is not None)
+    assert stranger.core is not None
+    assert stranger.member is not None
+    log_end = stranger.member.raft.log_end
+    world.run_for(3.0)
+
+    run.put("key", 20_000)
+
+    assert "key" in run.stored
+    run.check()
+    links = stranger.core._transport.status()
+    assert {link.name: link.refusal for link in links} == {"n1": why, "n2": why}
+    assert stranger.member.raft.log_end == log_end
+    assert (run.cluster.leader(), leader.member.raft.term) == (leader, term)
+    answers = run.cluster.call(partial(_read, "key"), stranger.gateways[0])
+    run.until(lambda: bool(answers))
+    assert isinstance(answers[0], Unavailable)
+
+
+def test_the_second_node_with_one_identity_stays_outside() -> None:
+    """Scenario 56; P8, P9: an image of a stopped node is started beside it."""
+    run = Run(PATHS["put_elsewhere"])
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("key", 100)
+        run.machine.kill()
+        with _image_of(run.machine, run, "10.0.0.9") as twin:
+            run.machine.start()
+            run.until(run.cluster.is_whole)
+
+            _check_stays_outside(run, twin, RefusalCode.DUPLICATE_IDENTITY)
+
+            assert twin.node_id == run.machine.node_id
+            run.until(run.cluster.is_whole)
+
+
+def test_a_node_of_another_cluster_stays_outside() -> None:
+    """Scenario 56; P8, P10: it has the cluster key, and name and address of a member that is away."""
+    run, other = Run(PATHS["put_elsewhere"]), Run(PATHS["put_elsewhere"], seed=2)
+    with listening(run.cluster), closing(run.cluster), closing(other.cluster):
+        for one in (other, run):
+            one.begin()
+            one.put("key", 100)
+            one.until(one.cluster.is_whole)
+            one.machine.kill()
+        run.until(lambda: run.cluster.leader() is not None)
+
+        with _image_of(other.machine, run, "10.0.0.3") as stranger:
+            _check_stays_outside(run, stranger, RefusalCode.OTHER_CLUSTER)
+
+
+async def _keep_versions(cases: UseCases) -> object:
+    """A command of the second level."""
+    return await cases.buckets.set_versioning(AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED)
+
+
+def _levels(run: Run) -> set[int]:
+    """What the catalogs demand of a build."""
+    members = [machine.member for machine in run.cluster.machines.values()]
+    return {member.applied_level() for member in members if member is not None}
+
+
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
+    node: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 60; P3, P11: whether it leads, follows or is away. It is this build, and says that it is the first."""
+    run = Run(PATHS["put_elsewhere"])
+    old, report = run.cluster.machines[node], Rounds.report
+
+    def report_as_old(rounds: Rounds) -> None:
+        level = levels.FIRST if rounds._member is old.member else levels.LEVEL
+        with mock.patch.object(levels, "LEVEL", level):
+            report(rounds)
+
+    monkeypatch.setattr(Rounds, "report", report_as_old)
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("key", 20_000)
+        assert isinstance(run.ask(_keep_versions), NotYet)
+        old.kill()
+        run.cluster.world.run_for(3.0)  # a write to a dead leader would be unknown
+        assert isinstance(run.ask(_keep_versions), NotYet)
+        run.put("later", 100)
+        assert run.stored.keys() == {"key", "later"}
+        assert _levels(run) == {levels.FIRST}
+
+        monkeypatch.undo()
+        old.start()
+        run.until(run.cluster.is_whole)
+        run.cluster.world.run_for(1.0)  # all have heard its level
+
+        assert isinstance(run.ask(_keep_versions), Done)
+        run.until(run.cluster.is_whole)
+        assert min(_levels(run)) >= levels.SECOND
+        run.check()
