@@ -291,7 +291,7 @@ def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, m
         cluster.start()
         first, second, third = cluster.nodes
         make_bucket(first)
-        put_ok(first, "before", b"all have it")
+        put_ok(first, "before", _OBJECTS["k0"])  # all have it; the damage is in these bytes
         cluster.wait_in_sync()
         cluster.wait(lambda: _knows_committed(second), "it noted how far it is", deadline_s=10)
         assert cluster.stop_node(second) == 0
