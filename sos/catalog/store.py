@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -72,23 +72,23 @@ class CatalogStore:
         """A new catalog at log index 1; when it returns, the catalog survives a power cut.
 
         An environment is unreadable until its first commit, and its name is not durable by itself: the pointer
-        names it only after both. Raises: FileExistsError if there is a catalog.
+        names it only after both. Raises: FileExistsError if there is a catalog; FatalStop, OSError.
         """
         path = Path(directory)
         path.mkdir(mode=0o700, exist_ok=True)
         if (path / "current").exists():
             raise FileExistsError(f"{path} holds a catalog")
         generation = make_generation(path, _FIRST_GENERATION)
-        environment = open_writer(generation)
         try:
-            transaction = begin(environment, write=True)
-            batch = Batch(transaction, _empty_state(), dedupe_entries=dedupe_entries)
-            batch.form(formation)
-            batch.finish()
-            transaction.commit()
-            environment.sync(True)
-        finally:
-            environment.close()
+            with closing(open_writer(generation)) as environment:
+                transaction = begin(environment, write=True)
+                batch = Batch(transaction, _empty_state(), dedupe_entries=dedupe_entries)
+                batch.form(formation)
+                batch.finish()
+                transaction.commit()
+                environment.sync(True)
+        except LmdbError as error:
+            raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
         sync_path(generation / DATA_FILE)
         sync_path(generation)
         write_pointer(path, _FIRST_GENERATION)

@@ -26,7 +26,7 @@ from sos.core.only_member import OnlyMember
 from sos.core.proposer import Row
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
-from sos.disk import is_no_space
+from sos.disk import start_refusal
 from sos.errors import EXIT_BUG, EXIT_DAMAGE, Corruption, FatalStop, MajorityForgot, StartRefused
 from sos.inherit import Inheritance
 from sos.link.path import LinkAddress
@@ -105,7 +105,8 @@ class CoreProcess:
         if starting.done():
             error = starting.exception()
             if error is not None:
-                if isinstance(error, StartRefused | FatalStop) or is_no_space(error):
+                is_disk = isinstance(error, OSError) and start_refusal(config.node.data, error)
+                if isinstance(error, StartRefused | FatalStop) or is_disk:
                     raise error
                 self.stop_now(error)
             await stopping

@@ -1,7 +1,7 @@
 """Loops over the disk calls of a path: each one fails, or is the last of its process, and nothing acknowledged is lost.
 
 The nodes are those of the simulation, so that a run takes a part of a second. What LMDB does to its own files is not
-among the calls (``test_disk_faults.py`` has these).
+among the calls (``test_catalog_calls.py`` has these).
 """
 
 from __future__ import annotations
