@@ -188,8 +188,8 @@ class BlobFiles:
             raise
 
     def _verify(self, blob_id: BlobId) -> StoredBlob:
-        """Re-read the whole replica. Raises: FileNotFoundError, Corruption, Unavailable (it cannot be read now)."""
-        opened = self._open(blob_id)
+        """Re-read the whole replica, as the disk has it. Raises: FileNotFoundError, Corruption, Unavailable (it cannot be read now)."""
+        opened = self._open(blob_id, from_disk=True)
         try:
             opened.verify_all()
         finally:

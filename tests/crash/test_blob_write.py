@@ -16,7 +16,7 @@ import pytest
 
 from sos.blob.files import BlobFiles, prepare_directories
 from sos.blob.group import SmallBlob
-from sos.blob.layout import BEGUN, TEMPORARY
+from sos.blob.layout import BEGUN, TEMPORARY, blob_path
 from sos.blob.turns import at_once
 from sos.catalog.model import BlobId
 from sos.checksum import crc64nvme
@@ -243,6 +243,18 @@ def test_power_loss_at_any_call(seed: int) -> None:
 
     assert found in (None, new)
     assert asyncio.run(_read(after, OLD)) == old
+
+
+def test_a_copy_that_is_sound_in_memory_alone_goes_to_quarantine() -> None:
+    """P7, scenario 47: a resync reads past the page cache; what it found bad must not stay a holder that gives nothing."""
+    disk = _simulated()
+    files = _files(disk)
+    asyncio.run(_store(files, BLOB, bytes(2 * MIB)))
+    inode = disk.names[blob_path("/blobs", BLOB)]
+    assert not isinstance(inode, str)
+    inode.durable[MIB] ^= 1
+
+    assert asyncio.run(files.quarantine(BLOB))
 
 
 @pytest.mark.parametrize("fails", [False, True], ids=["killed", "sync failed"])
