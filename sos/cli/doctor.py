@@ -213,7 +213,7 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
             yield Finding(
                 severity=Severity.AT_RISK,
                 what=f"{name} at {row['address']} {how} ({rest})",
-                do=_bring_back(name, status),
+                do=_bring_back(row, status),
             )
         elif not row["in_sync"]:
             yield Finding(
@@ -230,10 +230,16 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
         )
 
 
-def _bring_back(name: str, status: dict[str, Any]) -> str:
+def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
+    name = row["name"]
     how = status.get("without_data", {}).get(name)
+    if how is not None and row.get("leaving"):
+        return f"it is leaving, and nobody heals it: `sos member remove {name}` says what that waits for"
     if how is not None and status["ready"]:
-        return f"wait: it runs, its directory is {how}, and the others heal it; stop none of them meanwhile"
+        return (
+            f"it runs, and its directory is {how}: unless a warning about {name} asks for something, wait while the "
+            "others heal it; stop none of them meanwhile"
+        )
     if how is not None:
         return f"it runs, and waits for a majority of the others, for its directory is {how}"
     start = "if it ended by itself, the last lines of its log say what to do; else start it again with its data directory"

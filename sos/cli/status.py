@@ -107,6 +107,8 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         )
     if body["members"]:
         parts.append(_members(body["members"], is_narrow=is_narrow))
+        if is_narrow:
+            parts.append(Text(_versions(body["members"])))
     parts += [Text(_resync(row)) for row in body["members"] if row.get("resync")]
     parts += [Text(f"warning: {warning}") for warning in body.get("warnings", [])]
     return Group(*parts)
@@ -121,6 +123,14 @@ def _resync(row: dict[str, Any]) -> str:
         f"{now['bytes_done'] / _MIB:.1f} of {now['bytes_total'] / _MIB:.1f} MiB, "
         f"{now['bytes_s'] / _MIB:.1f} MiB/s{left}"
     )
+
+
+def _versions(rows: list[dict[str, Any]]) -> str:
+    """Who runs which release, where the table has no room for it."""
+    names: dict[str, list[str]] = {}
+    for row in rows:
+        names.setdefault(row.get("version") or "?", []).append(row["name"])
+    return "; ".join(f"version {version}: {', '.join(its)}" for version, its in names.items())
 
 
 def _mark(row: dict[str, Any]) -> str:

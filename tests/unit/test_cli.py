@@ -274,8 +274,14 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
         "eta_s": None,
     }
     rows = [
-        {**row, "name": name, "address": "10.0.0.1:32100", "s3": "10.0.0.1:9000"}
-        for name in ("n1", "n2")
+        {
+            **row,
+            "name": name,
+            "address": "10.0.0.1:32100",
+            "s3": "10.0.0.1:9000",
+            "version": version,
+        }
+        for name, version in (("n1", "1.0"), ("n2", "1.1"))
     ]
     body = {
         "cluster_id": "c",
@@ -293,6 +299,7 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
     lines = console.export_text().splitlines()
     told = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
     assert told < next(at for at, line in enumerate(lines) if "10.0.0.1:32100" in line)
+    assert "version 1.0: n1; version 1.1: n2" in lines
 
 
 def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> None:

@@ -156,6 +156,13 @@ def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
     assert "only if that cannot be: stop all" in do
 
 
+def test_nobody_is_told_to_wait_for_the_healing_of_a_member_that_leaves() -> None:
+    """It is not admitted again (protocols.md 3.6)."""
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False, leaving=True)
+    (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
+    assert "`sos member remove n3`" in found.do
+
+
 def test_what_was_put_aside_puts_nothing_at_risk() -> None:
     """A healed node keeps it for a person: no reason for a script to ring anybody."""
     (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
