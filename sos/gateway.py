@@ -38,6 +38,7 @@ from sos.catalog.reader import CatalogReader
 from sos.clock import Clock, IdSource, SystemIds, node_clock
 from sos.config import Config
 from sos.disk import Disk, SystemDisk, is_no_space
+from sos.disk_errors import SCRUB_NAME
 from sos.disk_sizes import disk_sizes
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, Corruption, FatalStop, StartRefused
 from sos.free_memory import give_back
@@ -435,7 +436,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         self_id=gateway.self_id,
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,
-        memory=ScrubMemory(blobs / "scrub", gateway.self_id),
+        memory=ScrubMemory(blobs / SCRUB_NAME, gateway.self_id),
     )
 
 

@@ -166,6 +166,7 @@ SETTINGS: Final = (
             ("disk_reserve_bytes", _parse_size, _TEST_DEFAULTS.disk_reserve_bytes),
             ("wiped_away_s", _parse_seconds, _TEST_DEFAULTS.wiped_away_s),
             ("alone_s", _parse_seconds, _TEST_DEFAULTS.alone_s),
+            ("disk_calm_s", _parse_seconds, _TEST_DEFAULTS.disk_calm_s),
             ("stopped_reader_s", _parse_seconds, _TEST_DEFAULTS.stopped_reader_s),
             ("clock_file", str, _TEST_DEFAULTS.clock_file),
         )

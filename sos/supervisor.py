@@ -24,8 +24,10 @@ from types import FrameType
 from typing import Final
 
 from sos.child import child_command
+from sos.clock import SystemClock
 from sos.config import Address, Config
 from sos.disk import start_refusal
+from sos.disk_errors import check_disk_errors, note_disk_error
 from sos.errors import (
     DAMAGE_NOTE_NAME,
     EXIT_DAMAGE,
@@ -468,6 +470,8 @@ class _Reviver:
 
 def serve(config: Config) -> int:
     """Run one node until it ends or is told to; the exit code. Raises: StartRefused."""
+    clock = SystemClock()
+    check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
     node = Node(config)
     node.open()
@@ -475,4 +479,7 @@ def serve(config: Config) -> int:
     supervision.on_dead = _Reviver(supervision).on_dead
     supervision.listen()
     node.start()
-    return supervision.run()
+    code = supervision.run()
+    if code == EXIT_DISK:
+        note_disk_error(config, clock.wall_ms())
+    return code

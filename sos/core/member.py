@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -238,6 +239,8 @@ class Member:
         self._timers: list[asyncio.TimerHandle] = []
         self._handed_over = asyncio.Event()
         self.ticks = 0
+        self.tick_lag_s = 0.0  # of all turns: how much later they came than the next one was due
+        self._ticked_at = inf
 
     # --- life -------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -302,7 +305,10 @@ class Member:
         self._is_tick_due = False
         if self._is_closed:
             return
+        now = self._loop.time()
         self.ticks += 1
+        self.tick_lag_s += max(now - self._ticked_at - _TICK_S, 0.0)
+        self._ticked_at = now
         try:
             self.raft.tick()
         except FatalStop as error:

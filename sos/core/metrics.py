@@ -43,6 +43,7 @@ class CoreMetrics:
         gauge("sos_raft_commit_index", "Committed log index", lambda: raft.commit_index)
         gauge("sos_raft_applied_index", "Applied log index", lambda: raft.applied_index)
         gauge("sos_core_ticks", "Turns of Raft since the start", lambda: member.ticks)
+        gauge("sos_core_tick_lag_seconds", "How late they came, in all", lambda: member.tick_lag_s)
         gauge("sos_core_queue", "Operations that wait for an entry", lambda: proposer.waiting)
         gauge(
             "sos_core_operations", "Operations put into entries", lambda: proposer.operations_count

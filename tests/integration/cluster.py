@@ -32,6 +32,12 @@ CLUSTER_KEY: Final = "test-cluster-key-0123456789"
 ROOT_ACCESS_KEY: Final = "SOSTESTROOTKEY"
 ROOT_SECRET_KEY: Final = "test-root-secret-key-0123456789"
 READY_S: Final = 40.0  # eight test runs may share two cores
+# Tests spoil the disk of one node many times a minute.
+_TEST_MODE: Final = {
+    "SOS_TEST_MODE": "1",
+    "SOS_TEST_ALONE_S": "0.1",
+    "SOS_TEST_DISK_CALM_S": "0.001",
+}
 
 
 def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -> list[int]:
@@ -184,7 +190,7 @@ class Cluster:
             "SOS_CLUSTER_KEY": CLUSTER_KEY,
             "SOS_ROOT_ACCESS_KEY": ROOT_ACCESS_KEY,
             "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY,
-            **({"SOS_TEST_MODE": "1", "SOS_TEST_ALONE_S": "0.1"} if test_mode else {}),
+            **(_TEST_MODE if test_mode else {}),
             **(environment or {}),
         }
 

@@ -201,11 +201,17 @@ def times_quarantined(node: TestNode, path: Path) -> int:
     return sum('"blob.quarantined"' in line and path.name in line for line in lines)
 
 
+def metric(node: TestNode, name: str) -> float:
+    """The sum of the node's series of that name."""
+    _, text = node.admin("/metrics")
+    return sum(
+        float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(name)
+    )
+
+
 def pulled_blobs(node: TestNode) -> int:
     """Blobs that were copied whole since the node's gateway started."""
-    _, text = node.admin("/metrics")
-    lines = [line for line in text.splitlines() if line.startswith("sos_resync_pulled_blobs_total")]
-    return sum(round(float(line.rpartition(" ")[2])) for line in lines)
+    return round(metric(node, "sos_resync_pulled_blobs_total"))
 
 
 def temporary_files(node: TestNode) -> list[str]:

@@ -13,10 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from sos.admin.client import ask
 from sos.errors import EXIT_DISK
+from sos.settings import Address
 from tests.faults.capabilities import needs
 from tests.faults.strace import injected
-from tests.integration.cluster import Cluster, TestNode
+from tests.integration.cluster import ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     KIB,
     MIB,
@@ -24,6 +26,7 @@ from tests.integration.stores import (
     content,
     get,
     make_bucket,
+    metric,
     put,
     put_ok,
     until,
@@ -161,6 +164,46 @@ def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, pl
     check_all(cluster, {"kept": SMALL, "meanwhile": LARGE})
 
 
+def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path: Path) -> None:
+    """P19, scenario 40: until a person says otherwise, or for ten minutes."""
+    with Cluster(tmp_path, count=1, test_mode=False) as alone:
+        (node,) = alone.nodes
+
+        def last_pass() -> object:
+            def told() -> list[dict[str, object]]:
+                return [
+                    row for row in json.loads(node.admin("/scrub")[1])["nodes"] if row["running"]
+                ]
+
+            return alone.wait(told, "the scrub has told where it is")[0]["last_pass_ms"]
+
+        def fail() -> None:
+            _fail(node, alone, "journal")
+            node.process = None
+            alone.start_node(node)
+
+        alone.start()
+        make_bucket(node)
+        put_ok(node, "kept", LARGE)
+        admin = Address(host=node.host, port=node.admin_port)
+        ask(admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY)
+        alone.wait(last_pass, "a pass has ended")
+
+        fail()
+        alone.wait_ready()
+        assert last_pass() is None, "the next one is due, and not in a day"
+
+        fail()
+        assert node.process is not None
+        assert node.process.wait(timeout=15) == EXIT_DISK
+        told = node.log_tail(1)
+        assert "failed twice in a row" in told
+        node.process = None
+        Path(told.rpartition("remove ")[2]).unlink()
+        alone.start()
+        check_all(alone, {"kept": LARGE})
+
+
 def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) -> None:
     """P12: one follower is away, so the entry is durable on the other one alone."""
     leader, (away, _) = cluster.leader(), _followers(cluster)
@@ -202,6 +245,7 @@ def test_a_leader_without_cpu_time_costs_no_write(cluster: Cluster) -> None:
             time.sleep(0.09)
             os.kill(core, signal.SIGCONT)
 
+    lag_s = metric(leader, "sos_core_tick_lag_seconds")
     thread = threading.Thread(target=starve)
     thread.start()
     try:
@@ -210,6 +254,7 @@ def test_a_leader_without_cpu_time_costs_no_write(cluster: Cluster) -> None:
     finally:
         starving.set()
         thread.join()
+    assert metric(leader, "sos_core_tick_lag_seconds") > lag_s + 0.05
     check_all(cluster, {f"starved-{number}": SMALL for number in range(10)})
 
 

@@ -71,10 +71,13 @@ def _low(cluster: Cluster) -> list[str]:
     return [name for name, row in rows.items() if row is not None and row["disk_low"]]
 
 
-def _back_within(node: TestNode, key: str, body: bytes) -> None:
-    started = time.monotonic()
-    put_ok(node, key, body)
-    assert time.monotonic() - started < _BACK_S + _SLACK_S
+def _back_within(nodes: list[TestNode], name: str) -> dict[str, bytes]:
+    """Space was freed a moment ago: what was then written through each of ``nodes``."""
+    freed = time.monotonic()
+    for node in nodes:
+        put_ok(node, f"{name}-{node.name}", LARGE)
+    assert time.monotonic() - freed < _BACK_S + _SLACK_S
+    return {f"{name}-{node.name}": LARGE for node in nodes}
 
 
 def _make_room(cluster: Cluster, keys: list[str]) -> None:
@@ -116,9 +119,7 @@ def test_writes_end_at_the_reserve_and_come_back_with_the_space(cluster: Cluster
     for number in range(20):
         delete_ok(cluster.nodes[number % 3], f"fill-{number}")
         del stored[f"fill-{number}"]
-    for node in cluster.nodes:
-        _back_within(node, f"back-{node.name}", LARGE)
-        stored[f"back-{node.name}"] = LARGE
+    stored |= _back_within(cluster.nodes, "back")
     assert _pids(cluster) == processes, "nothing was restarted"
     check_all(cluster, stored)
     _make_room(cluster, [key for key in stored if key != "back-n1"])
@@ -161,9 +162,7 @@ def test_a_disk_without_a_free_byte_stops_nobody(cluster: Cluster, who: str) -> 
 
     for node in full:
         tmpfs.free(node.data)
-    for node in full:
-        _back_within(node, f"after-{who}-{node.name}", LARGE)
-        expected[f"after-{who}-{node.name}"] = LARGE
+    expected |= _back_within(full, f"after-{who}")
     assert _pids(cluster) == processes, "nothing was restarted"
     for node in cluster.nodes:
         wait_in_sync(cluster, node)

@@ -7,6 +7,7 @@ status` by a version that only this test gives them. Skipped where git or that c
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -60,6 +61,8 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
         packed = subprocess.run([*git, "archive", source, "sos"], capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
+        if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
+            pytest.fail(f"commit {commit} is not here: `git fetch --unshallow`")
         pytest.skip(f"commit {commit} is not here: {error}")
     module = tree / "sos" / "__init__.py"
     named = re.sub(

@@ -1,0 +1,64 @@
+"""What a node remembers of its ends with 74: after one it scrubs, after a second one soon it stays down (faults.md 40).
+
+The note is a hint, written in place and never synced: the disk that failed may not take it.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from contextlib import suppress
+from math import ceil
+from pathlib import Path
+from typing import Final
+
+from sos.disk_sizes import disk_sizes
+from sos.errors import EXIT_DISK, StartRefused
+from sos.settings import Config
+
+SCRUB_NAME: Final = "scrub"  # among the blobs: without this file a pass begins
+_NOTE_NAME: Final = "disk-errors"
+_VERSION: Final = 1
+
+
+def note_disk_error(config: Config, now_ms: int) -> None:
+    """The node has ended with 74. A full disk ends it so as well, and that says nothing against the disk."""
+    note = _path(config)
+    with suppress(OSError):
+        if shutil.disk_usage(note.parent).free < disk_sizes(config).reserve:
+            return
+        before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
+        note.with_name(SCRUB_NAME).unlink(missing_ok=True)
+        note.touch(mode=0o600)
+        note.write_text(json.dumps({"version": _VERSION, "times_ms": [*before, now_ms]}))
+
+
+def check_disk_errors(config: Config, now_ms: int) -> None:
+    """Raises: StartRefused while a second error is recent: each return of such a node may cost an election."""
+    note = _path(config)
+    times_ms = _read(note)
+    if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
+        raise StartRefused(
+            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, and start with an "
+            f"empty directory; to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
+            exit_code=EXIT_DISK,
+        )
+
+
+def _path(config: Config) -> Path:
+    return Path(config.node.data, "blobs", _NOTE_NAME)
+
+
+def _left_s(config: Config, at_ms: int, now_ms: int) -> float:
+    """How long an error still counts. Not one of the future: a clock that was set back must not keep a node down."""
+    passed_s = (now_ms - at_ms) / 1000
+    return max(config.test.disk_calm_s - passed_s, 0) if passed_s >= 0 else 0
+
+
+def _read(note: Path) -> list[int]:
+    """None of a note that is absent, torn or newer."""
+    try:
+        document = json.loads(note.read_text())
+        return [int(at) for at in document["times_ms"]] if document["version"] == _VERSION else []
+    except (OSError, ValueError, KeyError, TypeError):
+        return []
