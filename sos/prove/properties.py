@@ -230,8 +230,11 @@ def breaks_more(group: list[Op], broken: frozenset[Property]) -> bool:
 
 
 def contradicts_writes(ops: list[Op]) -> bool:
-    """Whether what was read when all was quiet does not fit to what was acknowledged."""
-    history = list(_weaken(ops, {*_BY_THEMSELVES, *_WRITTEN}, frozenset()))
+    """Whether what was read when all was quiet does not fit to what was acknowledged.
+
+    With all that the other answers tell of its order: they are believed later, and would be blamed for an old GET.
+    """
+    history = list(_weaken(ops, set(Property) - EXTRAS - {Property.GET}, frozenset()))
     try:
         return any(find_culprit(group) is not None for group in groups(history))
     except Undecided:

@@ -172,7 +172,9 @@ def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path
         def last_pass() -> object:
             def told() -> list[dict[str, object]]:
                 return [
-                    row for row in json.loads(node.admin("/scrub")[1])["nodes"] if row["running"]
+                    row
+                    for row in json.loads(node.admin("/scrub")[1])["nodes"]
+                    if row.get("running")
                 ]
 
             return alone.wait(told, "the scrub has told where it is")[0]["last_pass_ms"]

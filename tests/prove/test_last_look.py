@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from dataclasses import replace
 
 from sos.prove.client import Credentials
+from sos.prove.history import NONE, Kind, Op
 from sos.prove.judge import Ruling, Verdict
-from sos.prove.properties import Property
+from sos.prove.properties import Property, contradicts_writes
 from sos.prove.run import Plan, Report, Run
 from sos.prove.s3 import parse_endpoint
 from sos.prove.story import tell
@@ -58,3 +60,13 @@ def test_objects_that_cannot_be_read() -> None:
     kept = _ruling(report, Property.KEPT)
     assert kept.verdict is Verdict.INCONCLUSIVE, report.rulings
     assert "keys could not be read at the end: 500 InternalError" in kept.reason
+
+
+def test_a_last_look_that_only_a_condition_contradicts_is_taken_again() -> None:
+    """Else an old GET is believed, and ``If-None-Match`` blamed: what created the key came before the PUT beside it."""
+    put = Op(id=1, kind=Kind.PUT, key="a", value="w1", answer="ok", called=0, returned=1)
+    create = replace(put, id=2, kind=Kind.CONDITIONAL_PUT, value="w2", condition=NONE)
+    read = Op(id=3, kind=Kind.GET, key="a", answer="w1", called=2, returned=3, at_rest=True)
+
+    assert not contradicts_writes([put, create, read])
+    assert contradicts_writes([put, create, replace(read, answer="w2")])
