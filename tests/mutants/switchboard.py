@@ -491,7 +491,7 @@ MUTANTS: Final = (
         "    )\n    if refusal is not None:\n        return Decision(refusal)\n    body =",
         "        or lock_refusal(bucket, command.lock, command.modified_ms)\n"
         "    )\n    if refusal is not None:\n        return Decision(refusal)\n    body =",
-        "unit/test_catalog_rules.py::test_conditions_on_writes",
+        "unit/test_catalog_rules.py::test_of_two_that_create_a_key_the_later_entry_is_refused",
         _NODES,
         _FROM_OUTSIDE,
     ),

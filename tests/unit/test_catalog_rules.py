@@ -273,6 +273,14 @@ def test_a_copy_of_bytes_read_before_needs_the_same_source_version(catalog: Cata
     assert changed is Rejection.SOURCE_CHANGED
 
 
+def test_of_two_that_create_a_key_the_later_entry_is_refused(catalog: Catalog) -> None:
+    """P2: both saw no object before they were proposed; only apply knows who was first."""
+    create = WriteCondition(if_none_match_any=True)
+
+    assert isinstance(catalog.do(replace(put("a", inline_body(1)), condition=create)), Stored)
+    assert catalog.do(replace(put("a", inline_body(2)), condition=create)) is IF_NONE_MATCH
+
+
 def test_refusals_of_copies_in_their_order(catalog: Catalog) -> None:
     """The source is judged before the destination's conditions (s3.md 4.2)."""
     catalog.do(put("a", inline_body(1)))
