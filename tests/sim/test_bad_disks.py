@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from typing import Any, Final
@@ -29,19 +29,8 @@ from sos.service.storing import BodyStore
 from tests.crash.calls import PATHS, Run, _read, _target
 from tests.faults.simdisk import SimDisk
 from tests.sim.nodes.clients import Body, body_of, etag_of
-from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
-
-
-@pytest.fixture
-def run() -> Iterator[Run]:
-    """Three nodes; ``run.machine`` is the one that ``run.ask`` asks."""
-    run = Run(PATHS["put_elsewhere"])
-    with listening(run.cluster), closing(run.cluster):
-        run.begin()
-        run.cluster.keep_up(lambda: 0.2)
-        yield run
 
 
 def _store(run: Run, key: str, size: int = _BLOB_BYTES) -> str:

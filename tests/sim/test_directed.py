@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from contextlib import aclosing, closing
 from functools import partial
 from typing import Any, Final
@@ -26,16 +25,6 @@ from tests.sim.nodes.streams import End
 
 _TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
 _TYPE: Final = "text/found-nowhere-else"
-
-
-@pytest.fixture
-def run() -> Iterator[Run]:
-    """Three nodes; ``run.machine`` is the one that ``run.ask`` asks."""
-    run = Run(PATHS["put_elsewhere"])
-    with listening(run.cluster), closing(run.cluster):
-        run.begin()
-        run.cluster.keep_up(lambda: 0.2)
-        yield run
 
 
 async def _put(data: bytes, cases: UseCases) -> Any:
