@@ -30,7 +30,7 @@ _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KE
 _EVERY_S: Final = 0.02
 _CONNECTIONS: Final = 4
 _BEFORE_S: Final = 10.0
-_NEWCOMERS: Final = 5  # one alone has too few requests for a steady p99
+_ROUNDS: Final = 5  # one return, or one newcomer, has too few requests for a steady p99
 _MEMORY: Final = Path("/dev/shm")  # a disk that nobody else syncs
 
 
@@ -216,7 +216,7 @@ async def _make_bucket(node: TestNode, path: str) -> None:
 
 
 async def measure_resync(figures: Samples, cluster: Cluster, scale: float) -> None:
-    """A node is away while blobs are written, and gets them: how fast, and what clients notice.
+    """A node is away while blobs are written, and gets them: how fast, and what clients notice; a few times.
 
     First on the disk and the processors of the other two, then as on a machine of its own (see ``measure_members``).
     """
@@ -251,24 +251,25 @@ async def _returns(
     others = [node for node in cluster.nodes if node is not victim]
     await _make_bucket(others[0], "/benchresync")
     for size, size_bytes, total in (
-        ("16 MiB", 16 * MIB, max(4, int(128 * scale))),
+        ("16 MiB", 16 * MIB, max(4, int(64 * scale))),
         ("64 KiB", 64 * KIB, max(100, int(5000 * scale))),
     ):
         name = f"resync of {size} blobs{where}"
-        await asyncio.to_thread(victim.kill)
-        await _write(others, f"/benchresync/{size_bytes}-alone", size_bytes=size_bytes, total=total)
-        idle = Foreground(others, "/benchresync")
-        done, _ = await _back(cluster, victim, idle, is_apart=is_apart)
-        _add_rate(figures, f"{name}, no clients", done, total)
-        await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
-        await asyncio.to_thread(victim.kill)
-        await _write(others, f"/benchresync/{size_bytes}", size_bytes=size_bytes, total=total)
-        async with Foreground(others, "/benchresync").running() as load:
-            before = await load.calm_phase()
-            done, during = await _back(cluster, victim, load, is_apart=is_apart)
-        _add_rate(figures, name, done, total)
-        _compare(figures, name, before, during)
-        await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
+        for number in range(1 + _ROUNDS):  # the first without clients
+            await asyncio.to_thread(victim.kill)
+            path = f"/benchresync/{size_bytes}-{number}"
+            await _write(others, path, size_bytes=size_bytes, total=total)
+            load = Foreground(others, "/benchresync")
+            if number == 0:
+                done, _ = await _back(cluster, victim, load, is_apart=is_apart)
+                _add_rate(figures, f"{name}, no clients", done, total)
+            else:
+                async with load.running():
+                    before = await load.calm_phase()
+                    done, during = await _back(cluster, victim, load, is_apart=is_apart)
+                _add_rate(figures, name, done, total)
+                _compare(figures, name, before, during)
+            await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
 
 
 async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> None:
@@ -281,9 +282,9 @@ async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> N
     await _make_bucket(others[0], "/benchmembers")
     await _write(others, "/benchmembers/data", size_bytes=MIB, total=max(16, int(256 * scale)))
     await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
-    for n in range(2 * _NEWCOMERS):
+    for n in range(2 * _ROUNDS):
         new = cluster.new_node(f"n{len(others) + 1 + n}", join=others)
-        if n >= _NEWCOMERS:
+        if n >= _ROUNDS:
             await _come_and_go(figures, cluster, others, new, "member on the same machine")
         elif _MEMORY.is_dir():
             with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY) as directory:

@@ -23,12 +23,15 @@ T = TypeVar("T")
 # Late is beyond the 99th percentile of calm waits, within so many times their 90th: an election may be among them.
 _LATE_TIMES_MIN: Final = 2.0
 _LATE_TIMES_MAX: Final = 2.5
-# With such a share of late ones the pace stays. Slow copies may cost less: they go on for longer.
-_LATE_SHARE_MIN: Final = 0.02
-_LATE_SHARE_MAX: Final = 0.08  # from half of the full pace on, which is that of one of two holders
-_GAIN: Final = 4.0  # a step without a late one is up to a third faster
+# With such a share of late ones the pace stays, however low it is: a restless machine makes a few late by itself.
+_LATE_SHARE: Final = 0.08
+_GAIN: Final = (
+    2.0  # a step without a late one is a sixth faster; with only late ones, six times slower
+)
 _FIRST_SHARE: Final = 0.25  # of the full pace, beside clients
 _CALM_WAITS: Final = 500  # that the memory of calm times spans
+_CALM_OLD_S: Final = 30.0  # since the last calm wait: the load may be another one by now, and
+_OLD_WAITS: Final = 50  # ... so few are kept that those of one rest count beside them
 _CALM_AFTER_S: Final = 0.5  # without a copy
 _ANEW_AFTER_S: Final = 5.0  # without a copy: after a shorter rest the pace is what it was
 _ALONE_AFTER_S: Final = 0.5  # without a client
@@ -40,13 +43,17 @@ _WELL_AFTER_S: Final = 3.0  # without a late one: then few say enough
 class _Calm:
     """How long one kind of request waits while nothing is copied."""
 
-    __slots__ = ("_late_s", "_waits")
+    __slots__ = ("_added_at", "_late_s", "_waits")
 
     def __init__(self) -> None:
         self._waits: deque[float] = deque(maxlen=_CALM_WAITS)
         self._late_s: float | None = None
+        self._added_at = float("-inf")
 
-    def add(self, seconds: float) -> None:
+    def add(self, seconds: float, now: float) -> None:
+        if now - self._added_at > _CALM_OLD_S:
+            self._waits = deque(list(self._waits)[-_OLD_WAITS:], maxlen=_CALM_WAITS)
+        self._added_at = now
         self._waits.append(seconds)
         self._late_s = None
 
@@ -89,7 +96,7 @@ class Courtesy:
         self._client_at = now = self._clock.monotonic()
         calm = self._calm[kind]
         if not self._is_copying(now):
-            calm.add(seconds)
+            calm.add(seconds, now)
         elif (late_s := calm.late_s()) is not None:
             self._waits += 1
             if seconds > late_s:
@@ -126,10 +133,9 @@ class Courtesy:
         if not self._copies and now - self._copy_at > _ANEW_AFTER_S:
             wanted = self._bytes_s_max * _FIRST_SHARE
         elif self._waits:
-            share = max(_LATE_SHARE_MAX * min(2 * wanted / self._bytes_s_max, 1), _LATE_SHARE_MIN)
             is_well = now - self._late_at > _WELL_AFTER_S
             weight = 1 if is_well else min(self._waits / _STEP_WAITS, 1)
-            wanted *= exp(_GAIN * weight * (share - self._late / self._waits))
+            wanted *= exp(_GAIN * weight * (_LATE_SHARE - self._late / self._waits))
         elif all(calm.late_s() is None for calm in self._calm.values()):
             wanted = self._bytes_s_max / 2  # until the first rest of the resync
         return min(max(wanted, RESYNC_BYTES_S_MIN), self._bytes_s_max)

@@ -49,6 +49,8 @@ ROWS: Final = (
     256  # of the catalog at a time: a gateway answers nobody for the millisecond they take
 )
 _SIGN_OF_LIFE_S: Final = 5.0  # a large blob takes longer than a peer waits for the next frame
+# Outcomes share a report: each costs every member two syncs, and reads wait for it (docs/decisions/0054).
+_GATHER_S: Final = 0.1
 
 
 class ReportingLink(Protocol):
@@ -134,6 +136,8 @@ class Puller:
             while workers or done:
                 if not done:
                     await _wait(changed, _SIGN_OF_LIFE_S)
+                if done and workers:
+                    await asyncio.wait(workers, timeout=_GATHER_S)
                 changed.clear()
                 workers = _living(workers)
                 finished, done[:] = done[:], []

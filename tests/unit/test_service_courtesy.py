@@ -156,3 +156,35 @@ def test_few_clients_that_are_served_well_hold_nothing_up() -> None:
         node.clock.advance(0.32)
         pace = node.serve(0.01)
     assert pace == RESYNC_BYTES_S_MAX
+
+
+def _serve_with_stalls(node: Node, seconds: int, *, every: int) -> float:
+    """One of ``every`` requests waits three times as long, whatever the pace; that pace at the end."""
+    for n in range(100 * seconds):
+        pace = node.serve(0.01, slower=3 if n % every == 0 else 1)
+    return pace
+
+
+def test_a_restless_machine_does_not_keep_copies_at_the_least_pace() -> None:
+    """Stalls that are borne at the full pace are borne on the way back to it."""
+    node = Node()
+    node.serve(10, copies=False)
+    assert node.serve(1, slower=3) == RESYNC_BYTES_S_MIN
+    assert _serve_with_stalls(node, 10, every=25) >= RESYNC_BYTES_S_MAX / 2
+
+
+def test_a_bad_second_of_the_machine_does_not_stop_copies() -> None:
+    """A shared machine has them without any copy."""
+    node = Node()
+    node.serve(10, copies=False)
+    node.serve(5)
+    assert _serve_with_stalls(node, 1, every=7) >= RESYNC_BYTES_S_MAX / 4
+
+
+def test_one_rest_teaches_a_new_peace_to_a_node_with_few_clients() -> None:
+    """They became slower for a reason of their own, and their few waits stand against many old ones."""
+    node = Node()
+    node.serve(10, copies=False)
+    assert node.serve(60, slower=3) == RESYNC_BYTES_S_MIN
+    node.serve(0.7, slower=3, copies=False)
+    assert node.serve(5, slower=3) == pytest.approx(RESYNC_BYTES_S_MAX)

@@ -431,7 +431,7 @@ def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
     """Scenario 57: what was pulled is not pulled again."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
-    bed.peers.cut_after = 3
+    bed.peers.cut_after = 1
     with pytest.raises(Unavailable):
         bed.run()
     assert bed.disk.pulled
