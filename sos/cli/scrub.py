@@ -43,6 +43,9 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
             click.echo(json.dumps({"nodes": rows}, indent=2))
         else:
             _show(console, rows)
+            for row in rows:
+                if row.get("last_unreadable"):
+                    console.print(_unreadable(row), soft_wrap=True, markup=False)
         return
     answer = ask(admin, "POST", "/scrub", body={}, root_secret_key=root_secret(data))
     if answer.status != 200 or not isinstance(answer.body, dict):
@@ -127,6 +130,8 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
             problems.append(f"{name}: not scrubbed to the end: {row['error']}")
         elif row.get("unrepaired", 0) > row.get("damaged_blobs", 0):
             problems.append(f"{name}: {row['unrepaired']} bad replicas are not made again yet")
+        if row.get("last_unreadable"):
+            problems.append(_unreadable(row))
         objects |= dict.fromkeys(row.get("damaged_objects", ()))
     count = max((row.get("damaged_blobs", 0) for row in rows), default=0)
     if count:
@@ -135,6 +140,13 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
             + (", ".join(objects) or "not known yet")
         )
     return problems
+
+
+def _unreadable(row: dict[str, Any]) -> str:
+    return (
+        f"{row['name']}: {row['last_unreadable']} replicas could not be read: "
+        "`scrub.replica.unreadable` in its log says why; mostly they belong to another user"
+    )
 
 
 def _show(console: Console, rows: list[dict[str, Any]]) -> None:

@@ -148,6 +148,7 @@ class Scrub:
             "last_bytes": self._last.bytes_done,
             "last_bytes_s": self._last_bytes_s,
             "last_found": self._last.found,
+            "last_unreadable": self._last.unreadable,
             "blobs_done": position.blobs_done,
             "bytes_done": position.bytes_done,
             "bytes_total": total,
@@ -195,6 +196,7 @@ class Scrub:
             blobs=position.blobs_done,
             bytes=position.bytes_done,
             found=position.found,
+            unreadable=position.unreadable,
         )
 
     async def _read_all(self, position: Position, pace: Pace | None) -> None:
@@ -282,6 +284,7 @@ class Scrub:
             position.blobs_done += 1
             position.bytes_done += one.expected.size_bytes
             if one.state is State.UNREADABLE:
+                position.unreadable += 1
                 self._seldom.warning("scrub.replica.unreadable", "", why=one.why)
             elif one.state is not State.SOUND and await self._lost(one):
                 position.found += 1

@@ -24,6 +24,7 @@ class Position:
     blobs_done: int = 0
     bytes_done: int = 0
     found: int = 0
+    unreadable: int = 0  # replicas that are there, and of whose bytes nothing is known
 
 
 class ScrubMemory:
@@ -49,6 +50,7 @@ class ScrubMemory:
                 blobs_done=int(document["blobs_done"]),
                 bytes_done=int(document["bytes_done"]),
                 found=int(document["found"]),
+                unreadable=int(document.get("unreadable", 0)),
             )
             return position, None if last is None else int(last)
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
@@ -63,6 +65,7 @@ class ScrubMemory:
             "blobs_done": position.blobs_done,
             "bytes_done": position.bytes_done,
             "found": position.found,
+            "unreadable": position.unreadable,
             "last_pass_ms": last_pass_ms,
         }
         with suppress(OSError):  # a full disk: the pass begins again after a restart

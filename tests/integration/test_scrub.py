@@ -128,6 +128,25 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     assert all(row["last_pass_ms"] for row in answer["nodes"])
 
 
+def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluster: Cluster) -> None:
+    """As after a restore that left files to another owner; root reads those, so here it is a loop of links."""
+    node, key = cluster.nodes[0], "unreadable"
+    put_ok(node, key, content(key, 20 * KIB))
+    wait_in_sync(cluster, node)
+    path = blob_file(node, blob_of(node, key))
+    aside = path.rename(cluster.directory / key)
+    path.symlink_to(path)
+
+    code, answer = _scrub(cluster.nodes[2], "--now")
+    aside.replace(path)
+
+    assert code == 1
+    assert [problem.split(":")[:2] for problem in answer["problems"]] == [
+        ["n1", " 1 replicas could not be read"]
+    ]
+    assert _scrub(cluster.nodes[2], "--now")[0] == 0
+
+
 def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> None:
     """Scenario 49: an integrity error for readers, named by every node, in no change's way; overwritten, it is no more."""
     key, body = "everywhere", content("everywhere", 2 * MIB)
