@@ -6,6 +6,7 @@ The note is a hint, written in place and never synced: the disk that failed may 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from contextlib import suppress
 from math import ceil
@@ -19,13 +20,14 @@ from sos.settings import Config
 SCRUB_NAME: Final = "scrub"  # among the blobs: without this file a pass begins
 _NOTE_NAME: Final = "disk-errors"
 _VERSION: Final = 1
+_OPENED: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
 
 
 def note_disk_error(config: Config, now_ms: int) -> None:
-    """The node has ended with 74. A full disk ends it so as well, and that says nothing against the disk."""
+    """The node has ended with 74. A full disk or a file of another user ends it so as well, and says nothing against the disk."""
     note = _path(config)
     with suppress(OSError):
-        if shutil.disk_usage(note.parent).free < disk_sizes(config).reserve:
+        if shutil.disk_usage(note.parent).free < disk_sizes(config).floor or _is_shut_out(config):
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)
@@ -39,10 +41,17 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
     times_ms = _read(note)
     if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
         raise StartRefused(
-            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, and start with an "
-            f"empty directory; to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
+            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, and copy the directory "
+            "(start with an empty one only if other members have the data); "
+            f"to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
             exit_code=EXIT_DISK,
         )
+
+
+def _is_shut_out(config: Config) -> bool:
+    """Whether this user may not use something that a start opens. Raises: OSError."""
+    paths = (path for pattern in _OPENED for path in Path(config.node.data).glob(pattern))
+    return not all(os.access(path, os.R_OK | os.W_OK) for path in paths)
 
 
 def _path(config: Config) -> Path:

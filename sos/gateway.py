@@ -7,6 +7,7 @@ the cluster is formed. A gateway never writes the catalog; when it dies, the sup
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import signal
@@ -149,6 +150,9 @@ def main() -> None:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from error
     except OSError as error:
+        if error.errno == errno.EIO:
+            log.error("gateway.disk.failed", reason=str(error))
+            raise SystemExit(EXIT_DISK) from error
         if not is_no_space(error):
             raise
         # not the code of a disk error, which ends the node: the supervisor tries again every second

@@ -134,6 +134,9 @@ def groups(records: Sequence[Expected]) -> Iterator[list[Expected]]:
     group: list[Expected] = []
     size_bytes = 0
     for record in records:
+        if group and record.size_bytes > SLICE_BYTES:
+            yield group
+            group, size_bytes = [], 0
         group.append(record)
         size_bytes += file_bytes(record.size_bytes)
         if size_bytes >= SLICE_BYTES or len(group) >= _GROUP_MAX:

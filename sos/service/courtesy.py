@@ -30,8 +30,6 @@ _GAIN: Final = (
 )
 _FIRST_SHARE: Final = 0.25  # of the full pace, beside clients
 _CALM_WAITS: Final = 500  # that the memory of calm times spans
-_CALM_OLD_S: Final = 30.0  # since the last calm wait: the load may be another one by now, and
-_OLD_WAITS: Final = 50  # ... so few are kept that those of one rest count beside them
 _CALM_AFTER_S: Final = 0.5  # without a copy
 _ANEW_AFTER_S: Final = 5.0  # without a copy: after a shorter rest the pace is what it was
 _ALONE_AFTER_S: Final = 0.5  # without a client
@@ -43,17 +41,13 @@ _WELL_AFTER_S: Final = 3.0  # without a late one: then few say enough
 class _Calm:
     """How long one kind of request waits while nothing is copied."""
 
-    __slots__ = ("_added_at", "_late_s", "_waits")
+    __slots__ = ("_late_s", "_waits")
 
     def __init__(self) -> None:
         self._waits: deque[float] = deque(maxlen=_CALM_WAITS)
         self._late_s: float | None = None
-        self._added_at = float("-inf")
 
-    def add(self, seconds: float, now: float) -> None:
-        if now - self._added_at > _CALM_OLD_S:
-            self._waits = deque(list(self._waits)[-_OLD_WAITS:], maxlen=_CALM_WAITS)
-        self._added_at = now
+    def add(self, seconds: float) -> None:
         self._waits.append(seconds)
         self._late_s = None
 
@@ -96,7 +90,7 @@ class Courtesy:
         self._client_at = now = self._clock.monotonic()
         calm = self._calm[kind]
         if not self._is_copying(now):
-            calm.add(seconds, now)
+            calm.add(seconds)
         elif (late_s := calm.late_s()) is not None:
             self._waits += 1
             if seconds > late_s:

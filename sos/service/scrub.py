@@ -243,7 +243,7 @@ class Scrub:
                 return
             if group[0].size_bytes > SLICE_BYTES:
                 await self._take([await self._in_slices(group[0], pace)], position)
-                group = group[1:]
+                continue
             await pace.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
             await self._take(await self._checker.check(group), position)
 
@@ -254,7 +254,6 @@ class Scrub:
             for group in queue:
                 if group[0].size_bytes > SLICE_BYTES:
                     checked = [await self._in_slices(group[0], None)]
-                    checked += await self._checker.check(group[1:])
                 else:
                     checked = await self._checker.check(group)
                 await self._take(checked, position)

@@ -301,3 +301,21 @@ def test_a_disk_that_fails_at_the_first_start_is_no_wrong_flag(
         assert node.process is not None
         assert node.process.wait(timeout=40) == EXIT_DISK, node.log_tail()
         assert "Traceback" not in node.log_path.read_text()
+
+
+def test_a_disk_that_fails_while_a_gateway_starts_ends_the_node(tmp_path: Path) -> None:
+    """P19, scenario 40: no gateway after gateway meets it, beside a core that goes on voting."""
+    with Cluster(tmp_path, count=1) as alone:
+        (node,) = alone.nodes
+        node.prefix = (
+            *("strace", "-f", "--seccomp-bpf", "-o", os.devnull),
+            *("-P", str(node.data / "blobs" / "tmp")),
+            *("-e", "trace=getdents64", "-e", "inject=getdents64:error=EIO"),
+        )
+
+        alone.start_node(node)
+
+        assert node.process is not None
+        assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
+        assert "gateway.disk.failed" in node.log_path.read_text()
+        assert "Traceback" not in node.log_path.read_text()

@@ -181,10 +181,11 @@ def test_a_bad_second_of_the_machine_does_not_stop_copies() -> None:
     assert _serve_with_stalls(node, 1, every=7) >= RESYNC_BYTES_S_MAX / 4
 
 
-def test_one_rest_teaches_a_new_peace_to_a_node_with_few_clients() -> None:
-    """They became slower for a reason of their own, and their few waits stand against many old ones."""
+def test_an_election_in_a_rest_is_no_measure_of_peace() -> None:
+    """Copies stop with their leader, and those who waited for the next one are all that this rest sees."""
     node = Node()
     node.serve(10, copies=False)
-    assert node.serve(60, slower=3) == RESYNC_BYTES_S_MIN
-    node.serve(0.7, slower=3, copies=False)
-    assert node.serve(5, slower=3) == pytest.approx(RESYNC_BYTES_S_MAX)
+    node.serve(60, slower=5)
+    node.serve(0.6, copies=False)
+    node.serve(0.08, slower=500, copies=False)
+    assert node.serve(5, slower=5) == RESYNC_BYTES_S_MIN

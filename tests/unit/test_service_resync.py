@@ -32,6 +32,7 @@ from sos.limits import (
     RESYNC_BUNDLE_BLOBS,
     RESYNC_PARALLEL,
 )
+from sos.service import puller as puller_module
 from sos.service import resync as module
 from sos.service.access import CatalogAccess
 from sos.service.courtesy import Courtesy
@@ -427,14 +428,23 @@ def test_a_report_that_was_not_committed_fails_the_job() -> None:
     assert len(pulled) == len(set(pulled))
 
 
+def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
+    """Each report is an entry of the log that every member syncs."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 101))
+    with patch.object(puller_module, "_GATHER_S", 3600):
+        bed.run()
+    assert [len(gained) for gained, _ in bed.catalog.reports] == [100]
+
+
 def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
     """Scenario 57: what was pulled is not pulled again."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
-    bed.peers.cut_after = 1
-    with pytest.raises(Unavailable):
+    bed.peers.cut_after = 3
+    with pytest.raises(Unavailable), patch.object(puller_module, "_GATHER_S", 0):
         bed.run()
-    assert bed.disk.pulled
+    assert 0 < len(bed.catalog.owes) < 100
     bed.peers.cut_after = None
 
     bed.run()

@@ -359,6 +359,7 @@ def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:
     cut = list(groups(expected))
     assert [one for group in cut for one in group] == expected
     assert max(map(len, cut)) <= 64
+    assert all(len(group) == 1 for group in cut if 9 * MIB in [one.size_bytes for one in group])
 
 
 class FailingDisk(SystemDisk):

@@ -1,0 +1,57 @@
+"""Which ends with 74 are held against a disk (scenario 40)."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from sos.config import load
+from sos.disk_errors import check_disk_errors, note_disk_error
+from sos.disk_sizes import disk_sizes
+from sos.errors import StartRefused
+from sos.settings import Config
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> Config:
+    (tmp_path / "blobs").mkdir()
+    (tmp_path / "journal").mkdir()
+    (tmp_path / "journal" / "vote").touch()
+    return load({"data": str(tmp_path), "name": "n1"}, environment={}, cores=2)
+
+
+def _end_twice_and_start(config: Config) -> None:
+    note_disk_error(config, 1000)
+    note_disk_error(config, 2000)
+    check_disk_errors(config, 3000)
+
+
+def _leave_free(monkeypatch: pytest.MonkeyPatch, free_bytes: int) -> None:
+    usage = shutil.disk_usage("/")._replace(free=free_bytes)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+
+
+def test_errors_count_below_the_reserve_too(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node may run there for days. The only member must not be told to empty its directory."""
+    _leave_free(monkeypatch, disk_sizes(config).reserve - 1)
+    with pytest.raises(StartRefused, match=r"failed twice.* only if other members have the data"):
+        _end_twice_and_start(config)
+
+
+def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With some space the node starts at once."""
+    _leave_free(monkeypatch, 0)
+    _end_twice_and_start(config)
+
+
+def test_a_file_of_another_user_is_no_bad_disk(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After `chown` the node starts at once. Root may read everything: the question itself is answered."""
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "vote")
+    _end_twice_and_start(config)
