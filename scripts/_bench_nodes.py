@@ -16,7 +16,7 @@ import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -215,61 +215,52 @@ async def _make_bucket(node: TestNode, path: str) -> None:
     client.close()
 
 
-async def measure_resync(figures: Samples, cluster: Cluster, scale: float) -> None:
+async def measure_resync(figures: Samples, directory: Path, scale: float) -> None:
     """A node is away while blobs are written, and gets them: how fast, and what clients notice; a few times.
 
     First on the disk and the processors of the other two, then as on a machine of its own (see ``measure_members``).
+    Each time in a new cluster below ``directory``: the blobs of earlier rounds would be compared, too. Clients are held
+    against the time before the return, so what the third node does for them counts as a cost of the copies.
     """
-    victim, _ = await _follower(cluster)
-    await _returns(figures, cluster, victim, scale, "")
-    if not _MEMORY.is_dir():
-        return
-    with (
-        tempfile.TemporaryDirectory(prefix="apart-", dir=cluster.directory) as home,
-        tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY) as memory,
-        Cluster(Path(home), test_mode=False) as other,
-    ):
-        victim = other.nodes[-1]
-        victim.data = Path(memory) / victim.name
-        await asyncio.to_thread(other.start)
-        if await asyncio.to_thread(other.leader) is victim:
-            await asyncio.to_thread(other.stop_node, victim)
-            other.start_node(victim)
-            await asyncio.to_thread(other.wait_in_sync, deadline_s=60)
-        await _returns(figures, other, victim, scale, " to another machine", is_apart=True)
-
-
-async def _returns(
-    figures: Samples,
-    cluster: Cluster,
-    victim: TestNode,
-    scale: float,
-    where: str,
-    *,
-    is_apart: bool = False,
-) -> None:
-    others = [node for node in cluster.nodes if node is not victim]
-    await _make_bucket(others[0], "/benchresync")
-    for size, size_bytes, total in (
+    sizes = (
         ("16 MiB", 16 * MIB, max(4, int(64 * scale))),
         ("64 KiB", 64 * KIB, max(100, int(5000 * scale))),
-    ):
-        name = f"resync of {size} blobs{where}"
-        for number in range(1 + _ROUNDS):  # the first without clients
-            await asyncio.to_thread(victim.kill)
-            path = f"/benchresync/{size_bytes}-{number}"
-            await _write(others, path, size_bytes=size_bytes, total=total)
-            load = Foreground(others, "/benchresync")
-            if number == 0:
-                done, _ = await _back(cluster, victim, load, is_apart=is_apart)
-                _add_rate(figures, f"{name}, no clients", done, total)
-            else:
+    )
+    for is_apart in (False, True) if _MEMORY.is_dir() else (False,):
+        for (size, size_bytes, total), number in product(sizes, range(1 + _ROUNDS)):
+            name = f"resync of {size} blobs{' to another machine' if is_apart else ''}"
+            async with _one_away(directory, is_apart=is_apart) as cluster:
+                *others, victim = cluster.nodes
+                await _make_bucket(others[0], "/benchresync")
+                await _write(others, "/benchresync/missed", size_bytes=size_bytes, total=total)
+                load = Foreground(others, "/benchresync")
+                if number == 0:
+                    done, _ = await _back(cluster, victim, load, is_apart=is_apart)
+                    _add_rate(figures, f"{name}, no clients", done, total)
+                    continue
                 async with load.running():
                     before = await load.calm_phase()
                     done, during = await _back(cluster, victim, load, is_apart=is_apart)
                 _add_rate(figures, name, done, total)
                 _compare(figures, name, before, during)
-            await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
+
+
+@asynccontextmanager
+async def _one_away(directory: Path, *, is_apart: bool) -> AsyncIterator[Cluster]:
+    """A new cluster whose last node was killed; ``is_apart``: that one has its files in memory."""
+    with ExitStack() as stack:
+        home = stack.enter_context(tempfile.TemporaryDirectory(prefix="resync-", dir=directory))
+        own = stack.enter_context(
+            tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY if is_apart else home)
+        )
+        cluster = stack.enter_context(Cluster(Path(home), test_mode=False))
+        *others, victim = cluster.nodes
+        victim.data = Path(own) / victim.name
+        await asyncio.to_thread(cluster.start)
+        await asyncio.to_thread(cluster.wait_in_sync)
+        await asyncio.to_thread(victim.kill)
+        await asyncio.to_thread(cluster.wait_ready, others)
+        yield cluster
 
 
 async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> None:

@@ -607,7 +607,7 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
             await measure_scrub(figures, cluster, bench, max(64, int(1024 * arguments.scale)))
         if "resync" in chosen:
             say("a node returns and gets large and small blobs, under load")
-            await _bench_nodes.measure_resync(figures, cluster, arguments.scale)
+            await _bench_nodes.measure_resync(figures, cluster.directory, arguments.scale)
         if "members" in chosen:
             say("a fourth member comes and goes, under load")
             await _bench_nodes.measure_members(figures, cluster, arguments.scale)
