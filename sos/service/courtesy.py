@@ -25,9 +25,8 @@ _LATE_TIMES_MIN: Final = 2.0
 _LATE_TIMES_MAX: Final = 2.5
 # With such a share of late ones the pace stays, however low it is: a restless machine makes a few late by itself.
 _LATE_SHARE: Final = 0.08
-_GAIN: Final = (
-    2.0  # a step without a late one is a sixth faster; with only late ones, six times slower
-)
+# A step without a late one is a sixth faster; with only late ones, six times slower.
+_GAIN: Final = 2.0
 _FIRST_SHARE: Final = 0.25  # of the full pace, beside clients
 _CALM_WAITS: Final = 500  # that the memory of calm times spans
 _CALM_AFTER_S: Final = 0.5  # without a copy

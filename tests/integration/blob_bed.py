@@ -133,6 +133,7 @@ class Node:
         quorum: int = 2,
         step: int = 100_000,
     ) -> WrittenBlob:
+        """Only ``quorum`` copies are certain when this returns; who is later counts as suspect, and is read from last."""
         return await self.writer.write(
             chunked(data, step),
             blob_id=blob_id,

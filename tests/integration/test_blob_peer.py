@@ -510,11 +510,17 @@ def test_request_out_of_place(tmp_path: Path) -> None:
 
 
 # --- writes to a quorum ---------------------------------------------------------------------------
-@pytest.mark.parametrize("size", [0, 1, 20_000, MIB, 5 * MIB + 3])
-def test_write_reaches_all(tmp_path: Path, size: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Design 5: with all members well, all hold the blob when the write returns."""
-    for name in ("_REST_S_MIN", "_REST_S_MAX"):  # a busy machine makes one of them late
+@pytest.fixture
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Writes wait for the copies beyond their quorum: a busy machine makes any of them late."""
+    for name in ("_REST_S_MIN", "_REST_S_MAX"):
         monkeypatch.setattr(replicas, name, 20.0)
+
+
+@pytest.mark.usefixtures("_patient")
+@pytest.mark.parametrize("size", [0, 1, 20_000, MIB, 5 * MIB + 3])
+def test_write_reaches_all(tmp_path: Path, size: int) -> None:
+    """Design 5: with all members well, all hold the blob when the write returns."""
 
     async def test(made: list[Node]) -> None:
         data = body(size)
@@ -645,7 +651,7 @@ def test_the_own_copy_of_a_named_blob_is_not_dropped_either(tmp_path: Path) -> N
     """Protocols 4.5: what holds for a request of another member holds for this node's own writer."""
 
     async def test(made: list[Node]) -> None:
-        await made[0].write(blob(1), body(100_000), made)
+        await made[0].write(blob(1), body(100_000), made, quorum=3)
         made[0].named.add(blob(1))
         await made[0].writer.drop(blob(1), [node.address for node in made])
         assert [node.stored() for node in made] == [[blob(1).hex()], [], []]
@@ -657,7 +663,7 @@ def test_drop_after_a_refusal(tmp_path: Path) -> None:
     """Design 5.6: after a definite refusal the holders drop the blob; one that names it keeps it, a dead one is no error."""
 
     async def test(made: list[Node]) -> None:
-        await made[0].write(blob(1), body(100_000), made)
+        await made[0].write(blob(1), body(100_000), made, quorum=3)
         made[1].named.add(blob(1))
         await made[2].stop_serving()
         await made[0].writer.drop(blob(1), [node.address for node in made])
@@ -685,6 +691,7 @@ def test_failure_between_the_steps_of_a_write(tmp_path: Path, point: str, action
     run(tmp_path, 3, test)
 
 
+@pytest.mark.usefixtures("_patient")
 def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
     """P19: with an I/O error on its own disk the coordinator does not return a quorum of others: the process ends."""
 
@@ -876,7 +883,7 @@ def test_bad_local_block_is_replaced_in_mid_stream(tmp_path: Path, block: int) -
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
-        written = await made[0].write(blob(1), data, made)
+        written = await made[0].write(blob(1), data, made, quorum=3)
         flip(made[0].file(blob(1)), block * BLOCK_BYTES + 50)
 
         assert await made[0].read(written, made) == data
@@ -894,7 +901,7 @@ def test_bad_local_file_is_replaced(tmp_path: Path, damage: str) -> None:
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
-        written = await made[0].write(blob(1), data, made)
+        written = await made[0].write(blob(1), data, made, quorum=3)
         path = made[0].file(blob(1))
         whole = path.read_bytes()
         match damage:
@@ -921,7 +928,7 @@ def test_bad_blocks_on_two_members(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
-        written = await made[0].write(blob(1), data, made)
+        written = await made[0].write(blob(1), data, made, quorum=3)
         flip(made[0].file(blob(1)), 1 * BLOCK_BYTES)
         flip(made[1].file(blob(1)), 2 * BLOCK_BYTES)
         flip(made[2].file(blob(1)), 3 * BLOCK_BYTES)
@@ -975,7 +982,8 @@ def test_a_disk_that_reads_again_gives_its_copy_back(
             patch.setattr(os, "preadv", failing)
             with pytest.raises(Corruption):
                 await node.read(written, made)
-            await until(lambda: node.lost == [blob(1)])
+            # Told twice if the read looks again after the copy was put away.
+            await until(lambda: set(node.lost) == {blob(1)})
 
         assert await node.read(written, []) == data
         copied = await node.reader.pull(
@@ -1011,13 +1019,13 @@ def test_damage_only_when_all_holders_say_so(tmp_path: Path) -> None:
     """Protocols 4.7, fault 49: damaged everywhere is an integrity error and never bytes; one holder unreachable is a 503."""
 
     async def test(made: list[Node]) -> None:
-        written = await made[0].write(blob(1), body(SIZE), made)
+        written = await made[0].write(blob(1), body(SIZE), made, quorum=3)
         for node in made:
             flip(node.file(blob(1)), 10)
         with pytest.raises(Corruption):
             await made[0].read(written, made)
 
-        written = await made[0].write(blob(2), body(SIZE), made)
+        written = await made[0].write(blob(2), body(SIZE), made, quorum=3)
         flip(made[0].file(blob(2)), 10)
         made[1].file(blob(2)).unlink()
         await made[2].stop_serving()
@@ -1054,7 +1062,7 @@ def test_a_holder_that_is_asked_in_vain_reports_it(tmp_path: Path) -> None:
     """protocols.md 4.7: a copy that went in silence is not counted for longer than until somebody asks for it."""
 
     async def test(made: list[Node]) -> None:
-        written = await made[0].write(blob(1), body(SIZE), made)
+        written = await made[0].write(blob(1), body(SIZE), made, quorum=3)
         for node in made[:2]:
             node.file(blob(1)).unlink()
             node.named.add(blob(1))
