@@ -233,6 +233,8 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
                 *others, victim = cluster.nodes
                 await _make_bucket(others[0], "/benchresync")
                 await _write(others, "/benchresync/missed", size_bytes=size_bytes, total=total)
+                # What earlier rounds left to write must not pass for calm: it would flatter the copies.
+                await asyncio.to_thread(os.sync)
                 load = Foreground(others, "/benchresync")
                 if number == 0:
                     done, _ = await _back(cluster, victim, load, is_apart=is_apart)

@@ -15,8 +15,8 @@ from sos.limits import BLOCK_BYTES, MIB
 Buffer = bytes | bytearray | memoryview
 PAGE_BYTES: Final = 4096
 
-# What pieces of bodies, and blocks, need with their checksum in front and room to be moved to a page boundary.
-_POOLED_BYTES: Final = (BLOCK_BYTES // 2 + 2 * PAGE_BYTES, BLOCK_BYTES + 2 * PAGE_BYTES)
+# What the blobs of bundles, pieces of bodies, and blocks need with their checksum, and room to be moved to a page boundary.
+_POOLED_BYTES: Final = tuple(BLOCK_BYTES // part + 2 * PAGE_BYTES for part in (16, 8, 2, 1))
 _FREE_BYTES_MAX: Final = 8 * MIB  # kept of each size while nobody needs them
 
 # Of the process. Buffers are let go of in any thread; single operations of a dict or a list are atomic.

@@ -6,11 +6,13 @@ What a holder cannot give, and what it does not know how to (an older version), 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from sos.blob.exchange import PeerExchange
+from sos.blob.fetch import least_busy
 from sos.blob.files import BlobFiles
 from sos.blob.format import BLOB_ID_BYTES, Buffer
 from sos.blob.group import SmallBlob
@@ -63,9 +65,8 @@ class BundleServer:
             piece = blob.blob_id + blob.data
             await self._pace(len(piece) + RESYNC_BLOB_BYTES)
             yield piece, crc64nvme(piece)
-            await asyncio.sleep(
-                0
-            )  # a socket takes the whole bundle, and clients would wait for all of it
+            # A socket takes the whole bundle, and clients would wait for all of it.
+            await asyncio.sleep(0)
 
 
 class BundleReader:
@@ -75,18 +76,20 @@ class BundleReader:
         self._files = files
         self._peers = peers
         self._self_id = self_id
+        self._asked: Counter[NodeId] = Counter()  # bundles under way
 
-    def source(self, blob_id: BlobId, holders: Sequence[PeerAddress]) -> PeerAddress | None:
-        """Whom to ask: another one for other blobs, so that all holders share the work."""
-        others = [
+    def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
+        """Those of ``holders`` that may be asked."""
+        return tuple(
             holder
             for holder in holders
             if holder.node != self._self_id and not self._peers.is_suspect(holder.node)
-        ]
-        return others[blob_id[-1] % len(others)] if others else None
+        )
 
-    async def pull(self, source: PeerAddress, wanted: Sequence[WantedBlob]) -> frozenset[BlobId]:
-        """Those of ``wanted`` that were copied from ``source``: each verified, and durable when this returns.
+    async def pull(
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob]
+    ) -> frozenset[BlobId]:
+        """Those of ``wanted`` that were copied from one of ``sources``: each verified, and durable when this returns.
 
         What is left out is here already, or begun, or must be asked for alone. Raises: FatalStop.
         """
@@ -95,11 +98,14 @@ class BundleReader:
         if not by_id:
             return frozenset()
         received: list[SmallBlob] = []
+        source = least_busy(sources, self._asked, next(iter(by_id)))[0]
+        self._asked[source.node] += 1
         try:
             await self._receive(source, by_id, received)
         except (Unavailable, Corruption) as error:
             log.info("resync.bundle.broken", peer=source.node, why=str(error))
         finally:
+            self._asked[source.node] -= 1
             # What came need not come again, also if this is cancelled because the leader that asked has died.
             stored = await self._store(received)
         return stored

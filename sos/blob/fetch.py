@@ -31,6 +31,14 @@ _Blocks = AsyncGenerator[memoryview, None]
 _OPENING_MAX: Final = 8
 
 
+def least_busy(
+    holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
+) -> list[PeerAddress]:
+    """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
+    first = blob_id[-1] % max(len(holders), 1)  # equals share the work
+    return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
+
+
 class BlobStream:
     """Verified bytes of one range, as ``async for``; use it as ``async with`` so that its source is released."""
 
@@ -159,11 +167,7 @@ class BlobReader:
         ``pace``: waited for with the bytes of each block, read here or elsewhere. Raises: as ``open``; DiskFull, FatalStop.
         """
         others = [holder for holder in holders if holder.node != self._self_id]
-        first = blob_id[-1] % max(len(others), 1)  # all holders share the work of a resync
-        # The least busy first: else all copies end up waiting for one that yields to its clients.
-        sources = sorted(
-            [*others[first:], *others[:first]], key=lambda one: self._pulling[one.node]
-        )
+        sources = least_busy(others, self._pulling, blob_id)
         wanted = _Wanted(blob_id, size_bytes, crc64, sources, is_copy=True)
         asked = Counter(source.node for source in sources[:1])
         self._pulling += asked

@@ -174,7 +174,7 @@ class BlobFiles:
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
         """Those of ``blob_ids`` that are here, sound and not larger than ``bytes_max``, at most one block."""
-        return await self._threads.submit(
+        return await self._bulk.submit(
             read_together, self._disk, self._directory, blob_ids, bytes_max=bytes_max
         )
 

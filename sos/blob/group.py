@@ -1,4 +1,8 @@
-"""Many small blobs at once on one disk, in one thread job: what they wait for is shared, what each is promised is not."""
+"""Many small blobs at once on one disk, in one thread job: what they wait for is shared, what each is promised is not.
+
+They are copies that no client waits for: they give way after each step, and leave nothing in the page cache
+(docs/decisions/0054).
+"""
 
 from __future__ import annotations
 
@@ -7,9 +11,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from sos.blob.begun import copy_name
+from sos.blob.bulk import BulkJob
 from sos.blob.format import BlockChecksums, Buffer, encode_tail
 from sos.blob.layout import blob_directory, blob_path
-from sos.blob.reading import CachedFile, OpenedFile
+from sos.blob.reading import OpenedFile
 from sos.blob.sink import Spool, write_error
 from sos.catalog.model import BlobId
 from sos.disk import Disk, File
@@ -33,6 +38,11 @@ def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
     carries the others, for the writing of all has begun by then, and so for the directories. A copy that is whole when
     an error ends this stays: nobody was told of it, and a comparison finds it. Raises: DiskFull, FatalStop, Unavailable.
     """
+    with BulkJob() as job:
+        _store(spool, blobs, job)
+
+
+def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
     disk = spool.disk
     written: list[tuple[BlobId, str, File]] = []
     moved = 0
@@ -42,21 +52,25 @@ def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
             path = f"{spool.temporary_directory}/{copy_name(spool.new_name(), blob.blob_id)}"
             file = disk.create(path)
             written.append((blob.blob_id, path, file))
+            job.give_way()
             checksums = BlockChecksums()
             checksums.update(blob.data, blob.crc)
             file.pwrite(blob.data, 0)
             file.pwrite(encode_tail(blob.blob_id, checksums), len(blob.data))
+            job.give_way()
         for _, _, file in written:
             # Else each sync finds blocks for its file alone, and commits the file system's own journal for them: 1.4 ms
             # a blob instead of 0.5 on a busy disk.
-            if isinstance(file, CachedFile):
-                file.drop_cache()
+            file.drop_cache()
+            job.give_way()
         for _, _, file in written:
             file.fsync()
+            file.drop_cache()  # the next bundle gets these pages: fresh ones cost more than the writing
         hit("resync.bundle.synced")
         for blob_id, path, _ in written:
             disk.rename(path, blob_path(spool.directory, blob_id))
             moved += 1
+            job.give_way()
         hit("resync.bundle.renamed")
         for directory in {blob_directory(spool.directory, blob.blob_id) for blob in blobs}:
             disk.fsync_directory(directory)
@@ -75,15 +89,17 @@ def read_together(
 ) -> list[SmallBlob]:
     """Those of ``blob_ids`` that are here, sound, and not larger than ``bytes_max`` (at most one block)."""
     found = []
-    for blob_id in blob_ids:
-        try:
-            opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id)
-        except (FileNotFoundError, Corruption, Unavailable):
-            continue  # who asks for this one alone is told the reason
-        try:
-            data = opened.only_block
-            if data is not None and 0 < len(data) <= bytes_max:
-                found.append(SmallBlob(blob_id=blob_id, data=data, crc=opened.table[0]))
-        finally:
-            opened.close()
+    with BulkJob() as job:
+        for blob_id in blob_ids:
+            job.give_way()
+            try:
+                opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id, is_direct=True)
+            except (FileNotFoundError, Corruption, Unavailable):
+                continue  # who asks for this one alone is told the reason
+            try:
+                data = opened.only_block
+                if data is not None and 0 < len(data) <= bytes_max:
+                    found.append(SmallBlob(blob_id=blob_id, data=data, crc=opened.table[0]))
+            finally:
+                opened.close()
     return found

@@ -7,7 +7,7 @@ import errno
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final, Protocol, runtime_checkable
 
-from sos.blob.aligned import block_buffer
+from sos.blob.aligned import PAGE_BYTES, block_buffer
 from sos.blob.format import (
     FOOTER_BYTES,
     BlobLayout,
@@ -65,13 +65,22 @@ class OpenedFile:
 
     __slots__ = ("_blob_id", "_file", "_table", "is_direct", "layout", "only_block")
 
-    def __init__(self, disk: Disk, path: str, blob_id: BlobId, *, from_disk: bool = False) -> None:
-        """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors.
+    def __init__(
+        self,
+        disk: Disk,
+        path: str,
+        blob_id: BlobId,
+        *,
+        from_disk: bool = False,
+        is_direct: bool = False,
+    ) -> None:
+        """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors. ``is_direct``: blocks
+        are read past the page cache, which stays as it is.
 
         Raises: FileNotFoundError, Corruption, Unavailable (no descriptors, no memory), Unreadable.
         """
         self._blob_id = blob_id
-        self.is_direct = False  # blocks are read past the page cache
+        self.is_direct = is_direct
         self.only_block: memoryview | None = None  # the body of a file of one block, verified
         try:
             self._file: File = disk.open(path)
@@ -93,7 +102,10 @@ class OpenedFile:
     def _read_structure(self) -> None:
         size = self._file.size()
         start = 0 if size <= WHOLE_FILE_BYTES_MAX else size - _TAIL_BYTES
-        tail = memoryview(self._file.pread(size - start, start))
+        if self.is_direct and start == 0:
+            tail = self._read(size, 0)
+        else:
+            tail = memoryview(self._file.pread(size - start, start))
         self.layout = decode_footer(tail[-FOOTER_BYTES:], self._blob_id, start + len(tail))
         table_start = self.layout.size_bytes - start
         if table_start < 0:  # a table of more than 1,000 blocks
@@ -131,9 +143,13 @@ class OpenedFile:
     def _read(self, count: int, offset: int) -> memoryview:
         if not isinstance(self._file, FillingFile):
             return memoryview(self._file.pread(count, offset))
-        buffer = block_buffer(count)
-        read = self._file.pread_direct if self.is_direct else self._file.pread_into
-        return buffer[: read(buffer, offset)].toreadonly()
+        if self.is_direct:
+            buffer = block_buffer(count + -count % PAGE_BYTES)
+            filled = min(self._file.pread_direct(buffer, offset), count)
+        else:
+            buffer = block_buffer(count)
+            filled = self._file.pread_into(buffer, offset)
+        return buffer[:filled].toreadonly()
 
     def verify_all(self) -> None:
         """Read every block, and check that the blocks make up the whole. Raises: Corruption."""

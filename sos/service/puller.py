@@ -74,9 +74,9 @@ class _Named(NamedTuple):
 
 
 class _Group(NamedTuple):
-    """Blobs for one worker; with a ``source`` they are asked for together."""
+    """Blobs for one worker; with ``sources`` they are asked for together, of one of these."""
 
-    source: PeerAddress | None
+    sources: tuple[PeerAddress, ...]
     blobs: list[_Named]
 
 
@@ -153,20 +153,20 @@ class Puller:
             await asyncio.gather(*workers, return_exceptions=True)
 
     def _groups(self, wanted: Sequence[_Named]) -> list[_Group]:
-        """What is asked for together: small blobs of one holder, every other blob alone."""
+        """What is asked for together: small blobs of the same holders, every other blob alone."""
         groups: list[_Group] = []
-        open_ones: dict[NodeId, _Group] = {}
+        open_ones: dict[frozenset[NodeId], _Group] = {}
         # In the order of their rows: a report of them changes few pages of the catalog, and reads wait for each.
         for record, holders in wanted:
-            source = None
-            if record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES:
-                source = self._bundles.source(record.blob, self._members.of(holders))
-            group = None if source is None else open_ones.get(source.node)
+            is_small = record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES
+            group = open_ones.get(holders) if is_small else None
             if group is None or len(group.blobs) >= RESYNC_BUNDLE_BLOBS:
-                group = _Group(source, [])
+                group = _Group(
+                    self._bundles.sources(self._members.of(holders)) if is_small else (), []
+                )
                 groups.append(group)
-                if source is not None:
-                    open_ones[source.node] = group
+                if group.sources:
+                    open_ones[holders] = group
             group.blobs.append(_Named(record, holders))
         return groups
 
@@ -187,13 +187,13 @@ class Puller:
 
     async def _together(self, group: _Group) -> frozenset[BlobId]:
         """Those of ``group`` that came in one bundle; the others must be pulled one by one."""
-        if group.source is None or len(group.blobs) == 1:
+        if not group.sources or len(group.blobs) == 1:
             return frozenset()
         sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
         async with self._slots_of_bundles:
             await self._courtesy.take(sum(sizes.values()) + len(sizes) * RESYNC_BLOB_BYTES)
             copied = await self._bundles.pull(
-                group.source,
+                group.sources,
                 [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
             )
         self._pulled_blobs.add(len(copied))

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import errno
 import fcntl
+import mmap
 import os
 import socket
 import struct
 import threading
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -38,6 +41,7 @@ from sos.blob.wire import Frame, Hello, RequestHead, Status, encode_hello, encod
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.clock import ManualClock, SystemIds
+from sos.disk import SystemDisk
 from sos.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
 from sos.limits import BLOCK_BYTES, MIB, RESYNC_BUNDLE_BLOB_BYTES
 from tests.integration.blob_bed import CLUSTER, Node, listener, nodes
@@ -1161,7 +1165,7 @@ def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size:
         await target.files.remove_leftovers()
 
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
-        assert not await bundles.pull(source.address, [WantedBlob(blob(1), size, stored.crc64)])
+        assert not await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
         await source.stop_serving()
         copied = await target.reader.pull(
             blob_id=blob(1), size_bytes=size, crc64=stored.crc64, holders=[source.address]
@@ -1190,7 +1194,7 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
         BundleServer(source.files, pace=pace).serve(source.server)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
-        pulling = asyncio.create_task(bundles.pull(source.address, wanted))
+        pulling = asyncio.create_task(bundles.pull([source.address], wanted))
         await first_is_sent.wait()
         await target.peers.inventory(source.address, None, 1, comparison="")  # comes after it
 
@@ -1305,20 +1309,91 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
         await target.put(blob(2), body(70_000))  # is here
         flip(source.file(blob(3)), 5)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
-        assert bundles.source(blob(1), [target.address]) is None
-        assert bundles.source(blob(1), [target.address, source.address]) == source.address
-        assert await bundles.pull(source.address, wanted) == frozenset()  # an older one
+        assert bundles.sources([target.address]) == ()
+        assert bundles.sources([target.address, source.address]) == (source.address,)
+        assert await bundles.pull([source.address], wanted) == frozenset()  # an older one
         BundleServer(source.files).serve(source.server)
         other = [WantedBlob(blob(1), 20_000, bytes(8))]
-        assert await bundles.pull(source.address, other) == frozenset()
+        assert await bundles.pull([source.address], other) == frozenset()
         assert target.stored() == [blob(2).hex()]
 
-        assert await bundles.pull(source.address, wanted) == {blob(1)}
+        assert await bundles.pull([source.address], wanted) == {blob(1)}
 
         assert target.stored() == [blob(1).hex(), blob(2).hex()]
         assert len(await target.read(await source.put(blob(1), body(20_000)), [target])) == 20_000
         await source.stop_serving()
-        assert await bundles.pull(source.address, wanted) == frozenset()
+        assert await bundles.pull([source.address], wanted) == frozenset()
+
+    run(tmp_path, 2, test)
+
+
+def test_bundles_go_round_a_holder_that_yields_to_its_clients(tmp_path: Path) -> None:
+    """Else all of them end up waiting for it, and the other holder idles."""
+
+    async def test(made: list[Node]) -> None:
+        slow, fast, target = made
+        is_asked = asyncio.Event()
+
+        async def never(_: int) -> None:
+            is_asked.set()
+            await asyncio.Future()
+
+        BundleServer(slow.files, pace=never).serve(slow.server)
+        BundleServer(fast.files).serve(fast.server)
+        wanted = []
+        for number in range(1, 4):
+            written = await slow.write(blob(number), body(20_000), [slow, fast])
+            wanted.append(WantedBlob(blob(number), 20_000, written.crc64))
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        waiting = asyncio.create_task(bundles.pull([slow.address], wanted[:1]))
+        await is_asked.wait()
+
+        for one in wanted[1:]:
+            assert await bundles.pull([slow.address, fast.address], [one]) == {one.blob_id}
+
+        waiting.cancel()
+        await asyncio.wait((waiting,))
+
+    run(tmp_path, 3, test)
+
+
+def _is_cached(path: Path) -> bool:
+    """Whether the first page of a file lies in memory (mincore(2))."""
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 1, access=mmap.ACCESS_COPY) as mapped:
+        answer = ctypes.c_ubyte()
+        failed = ctypes.CDLL(None).mincore(
+            ctypes.byref(ctypes.c_char.from_buffer(mapped)),
+            ctypes.c_size_t(1),
+            ctypes.byref(answer),
+        )
+    assert not failed
+    return bool(answer.value & 1)
+
+
+# The second file ends with a page, the third a byte later.
+@pytest.mark.parametrize("size", [20_000, 65_472, 65_473, RESYNC_BUNDLE_BLOB_BYTES])
+def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) -> None:
+    """Decision 54: at both ends; and what is read past it is the whole file, wherever that ends."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = await source.put(blob(1), body(size))
+        with closing(SystemDisk().open(str(source.file(blob(1))))) as file:
+            file.drop_cache()
+        direct = SystemDisk().open_direct(str(source.file(blob(1))))
+        if direct is not None:
+            direct.close()
+        can_bypass = direct is not None and not _is_cached(source.file(blob(1)))  # not so tmpfs
+        BundleServer(source.files).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+
+        await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
+
+        cached = [_is_cached(node.file(blob(1))) for node in made]
+        assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
+        if not can_bypass:
+            pytest.skip("this file system cannot do without the page cache")
+        assert cached == [False, False]
 
     run(tmp_path, 2, test)
 

@@ -140,11 +140,13 @@ class FakeBundles:
     gives: frozenset[BlobId] = frozenset()
     asked: list[list[BlobId]] = field(default_factory=list)
 
-    def source(self, _: BlobId, holders: Sequence[PeerAddress]) -> PeerAddress | None:
-        return next((holder for holder in holders if holder.node != N2), None)
+    def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
+        return tuple(holder for holder in holders if holder.node != N2)
 
-    async def pull(self, source: PeerAddress, wanted: Sequence[WantedBlob]) -> frozenset[BlobId]:
-        assert source.node == N1
+    async def pull(
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob]
+    ) -> frozenset[BlobId]:
+        assert sources[0].node == N1
         self.asked.append([one.blob_id for one in wanted])
         copied = [b for b in self.asked[-1] if b in self.gives and b not in self.disk.here]
         self.disk.pulled += copied
