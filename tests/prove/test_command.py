@@ -125,6 +125,11 @@ def test_other_keys_take_no_token_along() -> None:
             tokens.clear()
 
 
+def _take_the_terminal() -> None:
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests themselves may run under `nohup`
+    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
 def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
     """As Ctrl-C: what was seen is judged, the exit code accuses nobody, and nothing is left in the store."""
     store, document = MemoryStore(), tmp_path / "report.json"
@@ -136,7 +141,7 @@ def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
             [*(sys.executable, "-m", "sos", "prove", url, "--json", str(document))],
             stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True,
             env={**inherited, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"},
-            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
+            preexec_fn=_take_the_terminal,
         )  # fmt: skip
         os.close(theirs)
         shown = b""
