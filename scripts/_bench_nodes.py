@@ -220,7 +220,8 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
 
     First on the disk and the processors of the other two, then as on a machine of its own (see ``measure_members``).
     Each time in a new cluster below ``directory``: the blobs of earlier rounds would be compared, too. Clients are held
-    against the time before the return, so what the third node does for them counts as a cost of the copies.
+    against the time before the return, so what the third node does for them counts as a cost of the copies; and against
+    the time after it, where it does not.
     """
     sizes = (
         ("16 MiB", 16 * MIB, max(4, int(64 * scale))),
@@ -243,8 +244,13 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
                 async with load.running():
                     before = await load.calm_phase()
                     done, during = await _back(cluster, victim, load, is_apart=is_apart)
+                    await asyncio.to_thread(os.sync)
+                    after = await load.calm_phase()
                 _add_rate(figures, name, done, total)
                 _compare(figures, name, before, during)
+                for method in ("PUT", "GET"):
+                    times = during.p99_ms(method) / after.p99_ms(method)
+                    figures.add(f"{name}: {method} p99 meanwhile, times that after", times, "x")
 
 
 @asynccontextmanager

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
+from sos.blob.aligned import block_buffer
 from sos.blob.exchange import PeerExchange
 from sos.blob.fetch import least_busy
 from sos.blob.files import BlobFiles
@@ -23,10 +24,12 @@ from sos.blob.turns import Pace, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.errors import Corruption, DiskFull, Unavailable
-from sos.limits import RESYNC_BLOB_BYTES, RESYNC_BUNDLE_BLOB_BYTES, RESYNC_BUNDLE_BLOBS
+from sos.limits import KIB, RESYNC_BLOB_BYTES, RESYNC_BUNDLE_BLOB_BYTES, RESYNC_BUNDLE_BLOBS
 from sos.telemetry import log
 
-ROUTE: Final = "/bundle"
+ROUTE: Final = "/small"
+# A piece wakes both gateways, which costs more than the bytes of a blob; clients have a turn after each.
+_PIECE_BYTES: Final = 512 * KIB
 
 
 class WantedBlob(NamedTuple):
@@ -38,9 +41,9 @@ class WantedBlob(NamedTuple):
 
 
 class BundleServer:
-    """Gives bundles of this node's replicas. Route ``POST /bundle``: ids, one after the other.
+    """Gives bundles of this node's replicas. Route ``POST /small``: ids, one after the other.
 
-    The answer has one piece for each blob that is here: its id, then its bytes.
+    The answer has for each blob that is here its id, then its bytes; who asks knows how many. No piece ends inside a blob.
     """
 
     def __init__(self, files: BlobFiles, *, pace: Pace = at_once) -> None:
@@ -61,12 +64,34 @@ class BundleServer:
             await exchange.answer_body(pieces)
 
     async def _pieces(self, found: Sequence[SmallBlob]) -> AsyncGenerator[tuple[Buffer, int], None]:
-        for blob in found:
-            piece = blob.blob_id + blob.data
-            await self._pace(len(piece) + RESYNC_BLOB_BYTES)
+        for blobs in _by_piece(found):
+            piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
+            await self._pace(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
             yield piece, crc64nvme(piece)
             # A socket takes the whole bundle, and clients would wait for all of it.
             await asyncio.sleep(0)
+
+
+def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
+    blobs: list[SmallBlob] = []
+    size_bytes = 0
+    for blob in found:
+        if size_bytes + len(blob.data) > _PIECE_BYTES:
+            yield blobs
+            blobs, size_bytes = [], 0
+        blobs.append(blob)
+        size_bytes += len(blob.data)
+    if blobs:
+        yield blobs
+
+
+def _joined(parts: Sequence[Buffer]) -> memoryview:
+    """As ``b"".join``, in memory that is used again."""
+    joined, position = block_buffer(sum(map(len, parts))), 0
+    for part in parts:
+        joined[position : position + len(part)] = part
+        position += len(part)
+    return joined
 
 
 class BundleReader:
@@ -129,11 +154,19 @@ class BundleReader:
             aclosing(answer.body()) as body,
         ):
             async for piece, _ in body:
-                blob_id, data = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
-                one, crc = wanted.pop(blob_id, None), crc64nvme(data)
-                if one is None or (len(data), crc.to_bytes(8, "big")) != (
-                    one.size_bytes,
-                    one.crc64,
-                ):
-                    raise Corruption(f"{source.node} gave other bytes for {blob_id.hex()}")
-                received.append(SmallBlob(blob_id=blob_id, data=data, crc=crc))
+                for blob in _blobs_of(piece, wanted):
+                    received.append(blob)  # noqa: PERF402 - those before a bad one stay
+
+
+def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[SmallBlob]:
+    """Each compared with the catalog, and taken off ``wanted``. Raises: Corruption."""
+    while piece:
+        blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
+        one = wanted.pop(blob_id, None)
+        if one is None:
+            raise Corruption(f"blob {blob_id.hex()} was not asked for")
+        data, piece = piece[: one.size_bytes], piece[one.size_bytes :]
+        crc = crc64nvme(data)
+        if (len(data), crc.to_bytes(8, "big")) != (one.size_bytes, one.crc64):
+            raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
+        yield SmallBlob(blob_id=blob_id, data=data, crc=crc)

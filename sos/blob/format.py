@@ -170,6 +170,18 @@ def decode_table(table: Buffer, footer: Buffer, blob_id: BlobId) -> Sequence[int
     return checksums
 
 
+def decode_small(content: Buffer, blob_id: BlobId) -> tuple[memoryview, int]:
+    """The body of a whole file of one block, verified, and its CRC64NVME. Raises: Corruption, also for any other file."""
+    view = memoryview(content)
+    footer = view[-FOOTER_BYTES:]
+    size_bytes = decode_footer(footer, blob_id, len(view)).size_bytes
+    body = view[:size_bytes]
+    crc = crc64nvme(body)
+    if list(decode_table(view[size_bytes:-FOOTER_BYTES], footer, blob_id)) != [crc]:
+        raise Corruption(f"blob {blob_id.hex()}: block 0 fails its checksum")
+    return body, crc
+
+
 def _table_to_bytes(table: array[int]) -> bytes:
     if sys.byteorder == "little":
         table = table[:]

@@ -7,18 +7,18 @@ They are copies that no client waits for: they give way after each step, and lea
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from sos.blob.begun import copy_name
 from sos.blob.bulk import BulkJob
-from sos.blob.format import BlockChecksums, Buffer, encode_tail
+from sos.blob.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
 from sos.blob.layout import blob_directory, blob_path
-from sos.blob.reading import OpenedFile
+from sos.blob.reading import read_pooled
 from sos.blob.sink import Spool, write_error
 from sos.catalog.model import BlobId
 from sos.disk import Disk, File
-from sos.errors import Corruption, Unavailable
+from sos.errors import Corruption
 from sos.failpoints import hit
 
 
@@ -48,15 +48,13 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
     moved = 0
     try:
         spool.check_space()
-        for blob in blobs:
-            path = f"{spool.temporary_directory}/{copy_name(spool.new_name(), blob.blob_id)}"
+        name = spool.new_name()
+        for blob, tail in zip(blobs, [_tail(blob) for blob in blobs], strict=True):
+            path = f"{spool.temporary_directory}/{copy_name(name, blob.blob_id)}"
             file = disk.create(path)
             written.append((blob.blob_id, path, file))
-            job.give_way()
-            checksums = BlockChecksums()
-            checksums.update(blob.data, blob.crc)
             file.pwrite(blob.data, 0)
-            file.pwrite(encode_tail(blob.blob_id, checksums), len(blob.data))
+            file.pwrite(tail, len(blob.data))
             job.give_way()
         for _, _, file in written:
             # Else each sync finds blocks for its file alone, and commits the file system's own journal for them: 1.4 ms
@@ -84,22 +82,28 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
                 disk.unlink(path)
 
 
+def _tail(blob: SmallBlob) -> bytes:
+    checksums = BlockChecksums()
+    checksums.update(blob.data, blob.crc)
+    return encode_tail(blob.blob_id, checksums)
+
+
 def read_together(
     disk: Disk, directory: str, blob_ids: Sequence[BlobId], *, bytes_max: int
 ) -> list[SmallBlob]:
     """Those of ``blob_ids`` that are here, sound, and not larger than ``bytes_max`` (at most one block)."""
+    contents: list[tuple[BlobId, memoryview]] = []
     found = []
     with BulkJob() as job:
         for blob_id in blob_ids:
             job.give_way()
-            try:
-                opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id, is_direct=True)
-            except (FileNotFoundError, Corruption, Unavailable):
-                continue  # who asks for this one alone is told the reason
-            try:
-                data = opened.only_block
-                if data is not None and 0 < len(data) <= bytes_max:
-                    found.append(SmallBlob(blob_id=blob_id, data=data, crc=opened.table[0]))
-            finally:
-                opened.close()
+            # Who asks for this one alone is told the reason.
+            with suppress(OSError), closing(disk.open(blob_path(directory, blob_id))) as file:
+                if (count := file.size()) <= file_bytes(bytes_max):
+                    contents.append((blob_id, read_pooled(file, count, 0, is_direct=True)))
+        # Apart from the reads: each wait for the disk leaves the processor's caches cold.
+        for blob_id, content in contents:
+            with suppress(Corruption):
+                data, crc = decode_small(content, blob_id)
+                found.append(SmallBlob(blob_id=blob_id, data=data, crc=crc))
     return found

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import AsyncGenerator, Sequence
-from typing import Final, Protocol, runtime_checkable
+from typing import Final
 
 from sos.blob.aligned import PAGE_BYTES, block_buffer
 from sos.blob.format import (
@@ -19,7 +19,7 @@ from sos.blob.format import (
 from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
 from sos.checksum import combine_crc64nvme, crc64nvme
-from sos.disk import Disk, File
+from sos.disk import Disk, File, SystemFile
 from sos.errors import Corruption, Unavailable
 from sos.limits import BLOCK_BYTES, KIB
 
@@ -40,24 +40,17 @@ class Unreadable(Unavailable):
     """The file is there and cannot be read as things stand, as with another owner: that says nothing of its bytes."""
 
 
-@runtime_checkable
-class CachedFile(Protocol):
-    """A file whose pages may lie in memory."""
-
-    def drop_cache(self) -> None: ...
-
-
-@runtime_checkable
-class FillingFile(Protocol):
-    """A file that reads into memory that is there."""
-
-    def pread_into(self, buffer: memoryview, offset: int) -> int:
-        """How many bytes were read: fewer than there is room for at the end of the file."""
-        ...
-
-    def pread_direct(self, buffer: memoryview, offset: int) -> int:
-        """The same, past the page cache where that is possible."""
-        ...
+def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memoryview:
+    """As ``pread``, into memory that is used again; ``is_direct``: past the page cache. Raises: OSError."""
+    if not isinstance(file, SystemFile):
+        return memoryview(file.pread(count, offset))
+    if is_direct:
+        buffer = block_buffer(count + -count % PAGE_BYTES)
+        filled = min(file.pread_direct(buffer, offset), count)
+    else:
+        buffer = block_buffer(count)
+        filled = file.pread_into(buffer, offset)
+    return buffer[:filled].toreadonly()
 
 
 class OpenedFile:
@@ -65,22 +58,13 @@ class OpenedFile:
 
     __slots__ = ("_blob_id", "_file", "_table", "is_direct", "layout", "only_block")
 
-    def __init__(
-        self,
-        disk: Disk,
-        path: str,
-        blob_id: BlobId,
-        *,
-        from_disk: bool = False,
-        is_direct: bool = False,
-    ) -> None:
-        """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors. ``is_direct``: blocks
-        are read past the page cache, which stays as it is.
+    def __init__(self, disk: Disk, path: str, blob_id: BlobId, *, from_disk: bool = False) -> None:
+        """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors.
 
         Raises: FileNotFoundError, Corruption, Unavailable (no descriptors, no memory), Unreadable.
         """
         self._blob_id = blob_id
-        self.is_direct = is_direct
+        self.is_direct = False  # blocks are read past the page cache, which stays as it is
         self.only_block: memoryview | None = None  # the body of a file of one block, verified
         try:
             self._file: File = disk.open(path)
@@ -102,10 +86,7 @@ class OpenedFile:
     def _read_structure(self) -> None:
         size = self._file.size()
         start = 0 if size <= WHOLE_FILE_BYTES_MAX else size - _TAIL_BYTES
-        if self.is_direct and start == 0:
-            tail = self._read(size, 0)
-        else:
-            tail = memoryview(self._file.pread(size - start, start))
+        tail = memoryview(self._file.pread(size - start, start))
         self.layout = decode_footer(tail[-FOOTER_BYTES:], self._blob_id, start + len(tail))
         table_start = self.layout.size_bytes - start
         if table_start < 0:  # a table of more than 1,000 blocks
@@ -131,7 +112,7 @@ class OpenedFile:
             return self.only_block
         wanted = block_size(self.layout.size_bytes, index)
         try:
-            data = self._read(wanted, index * BLOCK_BYTES)
+            data = read_pooled(self._file, wanted, index * BLOCK_BYTES, is_direct=self.is_direct)
         except OSError as error:
             raise read_error(error, self._blob_id) from error
         if len(data) != wanted:
@@ -139,17 +120,6 @@ class OpenedFile:
         if crc64nvme(data) != self._table[index]:
             raise Corruption(f"blob {self._blob_id.hex()}: block {index} fails its checksum")
         return data
-
-    def _read(self, count: int, offset: int) -> memoryview:
-        if not isinstance(self._file, FillingFile):
-            return memoryview(self._file.pread(count, offset))
-        if self.is_direct:
-            buffer = block_buffer(count + -count % PAGE_BYTES)
-            filled = min(self._file.pread_direct(buffer, offset), count)
-        else:
-            buffer = block_buffer(count)
-            filled = self._file.pread_into(buffer, offset)
-        return buffer[:filled].toreadonly()
 
     def verify_all(self) -> None:
         """Read every block, and check that the blocks make up the whole. Raises: Corruption."""
@@ -161,9 +131,8 @@ class OpenedFile:
             raise Corruption(f"blob {self._blob_id.hex()}: the blocks are not the whole")
 
     def drop_cache(self) -> None:
-        """Take the file out of memory; needless where a disk has none, as that of a test."""
-        if isinstance(self._file, CachedFile):
-            self._file.drop_cache()
+        """Take the file out of memory."""
+        self._file.drop_cache()
 
     def close(self) -> None:
         self._file.close()

@@ -14,7 +14,6 @@ from sos.blob.aligned import PAGE_BYTES, held_bytes, is_aligned
 from sos.blob.begun import BegunCopies, DamagedCopy, copy_name
 from sos.blob.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
 from sos.blob.layout import blob_directory, blob_path
-from sos.blob.reading import CachedFile
 from sos.blob.threads import DiskThreads
 from sos.blob.turns import Pace
 from sos.catalog.model import BlobId
@@ -236,8 +235,7 @@ class BlobSink:
     def _read_again(self, count: int) -> None:
         """The next ``count`` bytes of what was there, as the disk has it: after a failed sync memory may still show what was lost."""
         assert self._file is not None
-        if isinstance(self._file, CachedFile):
-            self._file.drop_cache()
+        self._file.drop_cache()
         try:
             self._checksums.update(self._file.pread(count, self._offset))
         except OSError as error:

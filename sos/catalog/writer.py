@@ -299,9 +299,9 @@ class RowWriter(RowReader):
 
     def _remove_owed(self, write: writes.RemoveOwed) -> None:
         row_key = keys.owed_key(write.node, write.blob)
-        size_bytes = self._row(row_key, records.decode_owed)
-        if size_bytes is not None:
-            self._take(row_key)
+        value = self._take(row_key)
+        if value is not None:
+            size_bytes = records.decode_owed(row_key, value)
             if write.node not in self._dropping:
                 self._count_owed(write.node, -1, -size_bytes)
 

@@ -8,6 +8,7 @@ import errno
 import fcntl
 import mmap
 import os
+import shutil
 import socket
 import struct
 import threading
@@ -43,7 +44,7 @@ from sos.checksum import crc64nvme
 from sos.clock import ManualClock, SystemIds
 from sos.disk import SystemDisk
 from sos.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
-from sos.limits import BLOCK_BYTES, MIB, RESYNC_BUNDLE_BLOB_BYTES
+from sos.limits import BLOCK_BYTES, MIB, RESYNC_BUNDLE_BLOB_BYTES, RESYNC_BUNDLE_BLOBS
 from tests.integration.blob_bed import CLUSTER, Node, listener, nodes
 
 
@@ -1183,7 +1184,8 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         source, target = made
-        stored = [await source.put(blob(number), body(20_000)) for number in (1, 2)]
+        data = body(RESYNC_BUNDLE_BLOB_BYTES)  # four of them fill a piece
+        stored = [await source.put(blob(number), data) for number in range(1, 7)]
         first_is_sent, turns = asyncio.Event(), iter((True, False))
 
         async def pace(_: int) -> None:
@@ -1201,7 +1203,7 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
         pulling.cancel()
         await asyncio.wait((pulling,))
 
-        assert target.stored() == [blob(1).hex()]
+        assert target.stored() == [blob(number).hex() for number in range(1, 5)]
 
     run(tmp_path, 2, test)
 
@@ -1323,6 +1325,49 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
         assert len(await target.read(await source.put(blob(1), body(20_000)), [target])) == 20_000
         await source.stop_serving()
         assert await bundles.pull([source.address], wanted) == frozenset()
+
+    run(tmp_path, 2, test)
+
+
+def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:
+    """Blobs of all sizes share pieces; a bad copy among them costs no other one its place."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        sizes = [RESYNC_BUNDLE_BLOB_BYTES - 4_099 * n for n in range(RESYNC_BUNDLE_BLOBS)]
+        stored = [await source.put(blob(n), body(size)) for n, size in enumerate(sizes, 1)]
+        flip(source.file(blob(3)), 5)
+        flip(source.file(blob(4)), sizes[3] + 2)  # in its table
+        os.truncate(source.file(blob(7)), 9)
+        shutil.copyfile(source.file(blob(1)), source.file(blob(11)))
+        BundleServer(source.files).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
+
+        copied = await bundles.pull([source.address], wanted)
+
+        assert copied == {one.blob_id for one in stored} - {blob(n) for n in (3, 4, 7, 11)}
+        assert target.stored() == sorted(one.hex() for one in copied)
+        for one in copied:
+            assert target.file(one).read_bytes() == source.file(one).read_bytes()
+
+    run(tmp_path, 2, test)
+
+
+@pytest.mark.parametrize("size", [19_999, 20_001, 100_000])
+def test_a_blob_of_another_length_ends_its_bundle(tmp_path: Path, size: int) -> None:
+    """P7: where the next one begins is not known then; those before it stay."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3)]
+        wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
+        wanted[1] = wanted[1]._replace(size_bytes=size)
+        BundleServer(source.files).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+
+        assert await bundles.pull([source.address], wanted) == {blob(1)}
+        assert target.stored() == [blob(1).hex()]
 
     run(tmp_path, 2, test)
 

@@ -150,12 +150,10 @@ def decide_report_holders(
                 writes.append(AddOwed(node, blob, record.size_bytes))
             continue
         if has_copy:
-            holders = tuple(sorted((*record.holders, node)))
-            writes.append(ReplaceBlob(replace(record, holders=holders)))
+            writes.append(ReplaceBlob(record.held_by((*record.holders, node))))
             writes.append(RemoveOwed(node, blob))
         else:
-            holders = tuple(holder for holder in record.holders if holder != node)
-            writes.append(ReplaceBlob(replace(record, holders=holders)))
+            writes.append(ReplaceBlob(record.held_by(h for h in record.holders if h != node)))
             if is_member:
                 writes.append(AddOwed(node, blob, record.size_bytes))
     return Decision(Done(), writes)
