@@ -255,12 +255,16 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
 
 @asynccontextmanager
 async def _one_away(directory: Path, *, is_apart: bool) -> AsyncIterator[Cluster]:
-    """A new cluster whose last node was killed; ``is_apart``: that one has its files in memory."""
+    """A new cluster whose last node was killed; ``is_apart``: that one has its files in memory.
+
+    Its files on the disk stay, empty, until ``directory`` goes.
+    """
     with ExitStack() as stack:
-        home = stack.enter_context(tempfile.TemporaryDirectory(prefix="resync-", dir=directory))
-        own = stack.enter_context(
-            tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY if is_apart else home)
-        )
+        home = tempfile.mkdtemp(prefix="resync-", dir=directory)
+        stack.callback(_empty_files, Path(home))
+        own = home
+        if is_apart:
+            own = stack.enter_context(tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY))
         cluster = stack.enter_context(Cluster(Path(home), test_mode=False))
         *others, victim = cluster.nodes
         victim.data = Path(own) / victim.name
@@ -269,6 +273,17 @@ async def _one_away(directory: Path, *, is_apart: bool) -> AsyncIterator[Cluster
         await asyncio.to_thread(victim.kill)
         await asyncio.to_thread(cluster.wait_ready, others)
         yield cluster
+
+
+def _empty_files(directory: Path) -> None:
+    """Give the space back, and keep the names: the next round would pay for the removal of this one's.
+
+    For minutes, ext4 without a journal steps over each removed inode whenever it makes a file (``recently_deleted`` in
+    fs/ext4/ialloc.c); that doubled the processor time of storing a small blob.
+    """
+    for path in directory.rglob("*"):
+        if path.is_file():
+            os.truncate(path, 0)
 
 
 async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> None:

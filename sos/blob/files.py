@@ -161,15 +161,15 @@ class BlobFiles:
     # --- many small ones --------------------------------------------------------------------------
     async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Those of which no file is here; says nothing of the bytes of the others."""
-        return await self._threads.submit(
-            lambda: [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
-        )
+        return await self._threads.submit(self._absent, blob_ids)
+
+    def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
 
     async def not_begun(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Those of which nothing is here: no file, and no copy to go on with."""
-        absent = await self.absent(blob_ids)
         return await self._threads.submit(
-            lambda: [b for b in absent if not self._spool.begun.has(b)]
+            lambda: [b for b in self._absent(blob_ids) if not self._spool.begun.has(b)]
         )
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
