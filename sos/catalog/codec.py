@@ -27,6 +27,7 @@ from sos.catalog.command_codec import (
     decode_command,
     decode_versioned,
     encode_command,
+    is_long_report,
 )
 from sos.catalog.commands import Operation
 from sos.catalog.fields import (
@@ -53,7 +54,7 @@ from sos.catalog.model import (
     UploadId,
     VersionNumber,
 )
-from sos.packing import pack, unpack
+from sos.packing import PackingError, pack, unpack
 
 __all__ = [
     "MEMBERS",
@@ -245,6 +246,14 @@ def decode_entry(payload: bytes) -> list[Operation]:
             )
         )
     return operations
+
+
+def has_long_report(payload: bytes) -> bool:
+    """Whether a log entry tells of many copies, as in a resync; of any bytes."""
+    try:
+        return any(is_long_report(operation.command) for operation in decode_entry(payload))
+    except PackingError:
+        return False
 
 
 # --- members and formation ------------------------------------------------------------------------

@@ -625,6 +625,13 @@ COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
     (tag, version): FIRST if version == 1 and tag <= 10 else SECOND for tag, version in _COMMANDS
 } | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
+_REPORT_TAG: Final = 7
+_LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
+
+
+def is_long_report(data: bytes) -> bool:
+    """Whether ``data`` begins as a ``ReportHolders`` and is long enough for the blobs of a bundle."""
+    return len(data) > _LONG_REPORT_BYTES and data[1] == _REPORT_TAG
 
 
 def command_level(data: bytes) -> int:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.catalog.answers import Result
-from sos.catalog.codec import decode_formation
+from sos.catalog.codec import decode_formation, has_long_report
 from sos.catalog.commands import Command
 from sos.catalog.model import BlobId, FormationRecord, NodeId
 from sos.catalog.store import CatalogStore
@@ -127,6 +127,7 @@ class Member:
         self.raft.wake_after = self._schedule_later_tick
         self.raft.room_bytes = self.disk.room_bytes
         self.raft.has_apply_room = self._has_apply_room
+        self.raft.is_laborious = has_long_report
         self.proposer = Proposer(
             self.raft,
             clock=clock,

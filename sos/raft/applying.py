@@ -33,8 +33,13 @@ class Applying:
         settings: RaftSettings,
         wake: Callable[[], None],
         has_room: Callable[[], bool],
+        is_laborious: Callable[[bytes], bool],
     ) -> None:
-        """``has_room``: whether the state machine's disk takes more now; asked only when that is needed."""
+        """``has_room``: whether the state machine's disk takes more now; asked only when that is needed.
+
+        ``is_laborious``: whether a payload takes longer to apply than a commit does. Such an entry is not gathered with later
+        ones: the next reader would wait for all of that work.
+        """
         self._core = core
         self._log = log
         self._machine = machine
@@ -44,6 +49,8 @@ class Applying:
         self._settings = settings
         self._wake = wake
         self._has_room = has_room
+        self._is_laborious = is_laborious
+        self._seen_index = 0  # of the last entry that was asked whether it is
         # In the state machine's open transaction, unless that is applied already.
         self._held_index = 0
         # When what is not applied yet is committed at the latest.
@@ -68,7 +75,7 @@ class Applying:
         if commit_index <= applied:
             return False
         held, leads = max(self._held_index, applied), core.is_leader()
-        is_due = self._is_due(commit_index - applied)
+        is_due = self._is_due(commit_index - applied) or self._finds_labour(held, commit_index)
         # of a follower nobody waits for results
         is_news = commit_index > held and (leads or is_due)
         if not (is_news or is_due):
@@ -126,6 +133,17 @@ class Applying:
         if self._commit_at_s is None:
             self._commit_at_s = now + settings.apply_gather_s
         return bool(self._wanted) or count >= settings.apply_entries_max or now >= self._commit_at_s
+
+    def _finds_labour(self, held: int, commit_index: int) -> bool:
+        """Whether an entry that was committed since the last look is laborious."""
+        seen = max(self._seen_index, held)
+        if seen >= commit_index:
+            return False
+        self._seen_index = commit_index
+        entries = self._log.read_entries(
+            seen + 1, commit_index - seen, self._settings.apply_bytes_max
+        )
+        return any(self._is_laborious(command[1:]) for command, _, _ in entries)
 
 
 def _log_entry(entry: Entry) -> LogEntry:

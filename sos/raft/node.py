@@ -77,6 +77,7 @@ class RaftNode:
         self.on_need_snapshot: Callable[[NodeId, int], None] = _drop_need
         self.room_bytes: Callable[[], int] = _unlimited  # free bytes of the disk; see RaftSettings
         self.has_apply_room: Callable[[], bool] = _always  # for what is applied next
+        self.is_laborious: Callable[[bytes], bool] = lambda _: False  # see ``Applying``
         self._settings = settings = settings or RaftSettings()
         self._log = journal
         self._machine = machine
@@ -154,6 +155,7 @@ class RaftNode:
             settings=settings,
             wake=self._wake,
             has_room=lambda: self.has_apply_room(),
+            is_laborious=lambda payload: self.is_laborious(payload),
         )
         self._barriers = Barriers(
             core=core,

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from sos.raft.api import Entry, RaftSettings
 from sos.raft.applying import Applying
-from sos.raft.engine import NO_OP
+from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.members import MemberList
 from tests.sim.machine import MapMachine
 from tests.sim.world import SimClock, World
@@ -17,6 +17,7 @@ class _Behind:
 
     def __init__(self, last: int) -> None:
         self.last, self.applied = last, 1
+        self.commands: dict[int, bytes] = {}  # all others are NO_OPs
 
     def commit_index(self) -> int:
         return self.last
@@ -37,7 +38,9 @@ class _Behind:
         """Their pages are free."""
 
     def read_entries(self, first: int, count: int, _: int) -> list[Entry]:
-        return [(NO_OP, index, 1) for index in range(first, first + count)]
+        return [
+            (self.commands.get(index, NO_OP), index, 1) for index in range(first, first + count)
+        ]
 
 
 class _Nobody:
@@ -47,7 +50,7 @@ class _Nobody:
     def applied(self, _: int) -> None: ...
 
 
-def _applying(node: _Behind, machine: MapMachine) -> Applying:
+def _applying(node: _Behind, machine: MapMachine, *, gather_s: float = 0.0) -> Applying:
     return Applying(
         core=cast(Any, node),
         log=cast(Any, node),
@@ -55,9 +58,10 @@ def _applying(node: _Behind, machine: MapMachine) -> Applying:
         membership=cast(Any, _Nobody()),
         proposals=cast(Any, _Nobody()),
         clock=SimClock(World(1)),
-        settings=RaftSettings(apply_entries_max=10),
+        settings=RaftSettings(apply_entries_max=10, apply_gather_s=gather_s),
         wake=lambda: None,
         has_room=lambda: True,
+        is_laborious=lambda payload: len(payload) > 500,
     )
 
 
@@ -78,3 +82,20 @@ def test_who_asked_first_waits_for_no_later_reader() -> None:
         assert not late
 
     assert node.applied > 2000
+
+
+def test_no_reader_finds_a_laborious_entry_waiting() -> None:
+    """Decision 54: it shows at once, with what came before it; light ones gather again after it."""
+    node = _Behind(last=1)
+    machine = MapMachine(MemberList(members=()))
+    applying = _applying(node, machine, gather_s=1.0)
+    shown = []
+
+    for padding in (0, 0, 1000, 0, 0, 1000):
+        node.last += 1
+        node.commands[node.last] = COMMAND + machine.encode(node.last, padding)
+        applying.turn()
+        applying.turn()
+        shown.append(machine.applied()[0])
+
+    assert shown == [1, 1, 4, 4, 4, 7]

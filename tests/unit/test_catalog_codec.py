@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,16 +23,22 @@ from sos.catalog.codec import (
     encode_formation,
     encode_members,
     encode_result,
+    has_long_report,
 )
-from sos.catalog.commands import Operation
+from sos.catalog.commands import Command, Operation, ReportHolders
 from sos.catalog.model import Member, NodeId, RequestId
+from sos.limits import RESYNC_BUNDLE_BLOBS
 from sos.packing import PackingError, pack, unpack
 from tests.unit.catalog_samples import (
     COMMANDS,
+    NODES,
     RESULTS,
     SECOND_COMMANDS,
     THIRD_COMMANDS,
+    blob_id,
     formation,
+    inline_body,
+    put,
 )
 
 GOLDEN: dict[str, dict[str, Any]] = json.loads(
@@ -158,6 +165,25 @@ def test_hostile_entries_are_refused_with_the_declared_error(data: bytes) -> Non
         decode_entry(data)
     with pytest.raises(PackingError):
         decode_members(data)
+    assert not has_long_report(data)
+
+
+def test_a_report_of_a_bundle_is_long_and_no_write_of_a_client_is() -> None:
+    """Decision 54: the former gets a commit of its own, the latter must share one."""
+
+    def entry(*commands: Command) -> bytes:
+        return encode_entry([replace(OPERATION, command=encode_command(c)) for c in commands])
+
+    def report(count: int) -> ReportHolders:
+        return ReportHolders(
+            node=NODES[0], sequence=1, gained=tuple(map(blob_id, range(count))), lost=()
+        )
+
+    write = put("k" * 1000, inline_body(1))
+
+    assert has_long_report(entry(write, report(RESYNC_BUNDLE_BLOBS)))
+    assert not has_long_report(entry(write, report(8)))
+    assert not has_long_report(entry(*ALL_COMMANDS.values()))
 
 
 def test_a_member_with_a_foreign_node_id_is_refused() -> None:
