@@ -216,10 +216,11 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 do=_bring_back(row, status),
             )
         elif not row["in_sync"]:
+            first = "it gets no copies before its disk has room" if _lacks_room(row) else "wait"
             yield Finding(
                 severity=Severity.AT_RISK,
                 what=_behind(row),
-                do="wait; stop no other node meanwhile",
+                do=f"{first}; stop no other node meanwhile",
             )
         yield from _disk(row, own=status)
     if voters == 2 and all(row["reachable"] for row in rows):
@@ -252,6 +253,10 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
         f"{start}, never with an empty one: it may have the only copies of some blobs; if it does not start, "
         f"`sos rejoin DIR` there keeps them; if its disk is lost for good: {replace}, which says what is lost with it"
     )
+
+
+def _lacks_room(row: dict[str, Any]) -> bool:
+    return bool(row.get("disk_low") or row.get("disk_full"))
 
 
 def _behind(row: dict[str, Any]) -> str:
@@ -316,10 +321,12 @@ def _copies(status: dict[str, Any]) -> Iterator[Finding]:
             do="start the nodes that hold them",
         )
     if at_risk > 0:
+        full = [r["name"] for r in status["members"] if not r["in_sync"] and _lacks_room(r)]
+        first = f"make room on {', '.join(full)}, then wait" if full else "wait"
         yield Finding(
             severity=Severity.AT_RISK,
             what=f"{at_risk} blobs have fewer copies than a write quorum",
-            do="wait for the resync; stop no node meanwhile",
+            do=f"{first} for the resync; stop no node meanwhile",
         )
 
 

@@ -199,3 +199,13 @@ def test_the_worst_comes_first() -> None:
 def test_unknown_counts_are_no_finding() -> None:
     """``null`` is "not known yet", never a number."""
     assert diagnose(_status(blobs_at_risk=None, unreachable_blobs=None)) == []
+
+
+def test_nobody_is_told_to_wait_for_copies_that_have_no_room() -> None:
+    """A resync to a disk below its reserve never ends by itself."""
+    behind = _row("n2", in_sync=False, blobs_owed=7, disk_low=True)
+
+    told = [one.do for one in diagnose(_status(_row("n1"), behind, _row("n3"), blobs_at_risk=7))]
+
+    assert not [do for do in told if do.startswith("wait")]
+    assert "make room on n2, then wait for the resync; stop no node meanwhile" in told
