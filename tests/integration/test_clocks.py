@@ -74,10 +74,7 @@ def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
     tmp_path: Path,
 ) -> None:
     """P2: +1 h, -1 h, +30 d, on the leader and on a follower: every write and read through every node is in order."""
-    quick = {
-        "SOS_TEST_SWEEP_PERIOD_S": "0.01"
-    }  # lifecycle rules are looked after 60 times as seldom
-    with Cluster(tmp_path, environment=quick) as cluster:
+    with Cluster(tmp_path) as cluster:
         clocked = _clocked(cluster, tmp_path)
         cluster.start()
         cluster.wait_in_sync()
@@ -93,7 +90,20 @@ def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
                 index = _write_and_read_everywhere(clocked, jumped, index)
 
         assert _elections(cluster) == before, "a clock caused an election"
-        _expire_by_a_majority(cluster, clocked, leading)
+
+
+def test_one_wrong_clock_lets_nothing_expire(tmp_path: Path) -> None:
+    """Decision 46. In a cluster of its own: a clock that was put right counts as wrong until its node tells it again."""
+    # Lifecycle rules are looked after 60 times as seldom.
+    with Cluster(tmp_path, environment={"SOS_TEST_SWEEP_PERIOD_S": "0.01"}) as cluster:
+        clocked = _clocked(cluster, tmp_path)
+        cluster.start()
+        cluster.wait_in_sync()
+        leader = cluster.leader()
+        assert clocked[0].request("PUT").status == 200
+        assert clocked[0].request("PUT", "key", b"x").status == 200
+
+        _expire_by_a_majority(cluster, clocked, next(one for one in clocked if one.node is leader))
 
 
 def _expire_by_a_majority(
