@@ -20,6 +20,8 @@ from itertools import count, product
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from _host import StealTime, cores_awake
+
 from tests.faults.strace import injected
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.load.client import Connection, ConnectionLost, Credentials
@@ -42,12 +44,13 @@ class Samples(Protocol):
 
 @dataclass(slots=True)
 class _Latencies:
-    """Of one phase, in seconds."""
+    """Of one phase, in seconds. ``stolen_share``: how much of it the machine's host took; known at its end."""
 
     put: list[float] = field(default_factory=list)
     get: list[float] = field(default_factory=list)
     failed: int = 0
     retried: int = 0
+    stolen_share: float = 0.0
 
     def p99_ms(self, method: str) -> float:
         ordered = sorted(self.put if method == "PUT" else self.get)
@@ -61,6 +64,7 @@ class Foreground:
         self, nodes: Iterable[TestNode], bucket: str, *, body_bytes: int = 4 * KIB
     ) -> None:
         self.phase = _Latencies()
+        self._steal = StealTime()
         self._bucket = bucket
         self._ports = [node.s3_port for node in nodes]
         self._body = os.urandom(body_bytes)
@@ -69,7 +73,8 @@ class Foreground:
     async def running(self) -> AsyncIterator[Foreground]:
         tasks = [asyncio.create_task(self._one(n)) for n in range(_CONNECTIONS)]
         try:
-            yield self
+            with cores_awake():
+                yield self
             for task in tasks:
                 if task.done():
                     task.result()
@@ -118,6 +123,7 @@ class Foreground:
     def begin_phase(self) -> _Latencies:
         """What follows is counted apart; the figures of what was before."""
         before, self.phase = self.phase, _Latencies()
+        before.stolen_share, self._steal = self._steal.share(), StealTime()
         return before
 
 
@@ -129,6 +135,8 @@ def _compare(
         figures.add(f"{name}: {method} {body} p99 before", was, "ms")
         figures.add(f"{name}: {method} {body} p99 meanwhile", now, "ms")
         figures.add(f"{name}: {method} p99 meanwhile, times that before", now / was, "x")
+    stolen_share = max(before.stolen_share, during.stolen_share)
+    figures.add(f"{name}: time that the machine's host took", 100 * stolen_share, "%")
     figures.add(f"{name}: requests failed for good", during.failed, "")
     figures.add(f"{name}: requests tried again", during.retried, "")
 

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import IO
 
 from _environment import PYTHON, ROOT, install_debian_packages, run_inside, say
+from _host import StealTime
 
 # Two lanes prefer commands that compute, one for each of two cores; two those whose nodes mostly wait for a timeout.
 LANES = 4
@@ -237,7 +238,7 @@ def main() -> int:
     _bring_tools()
     chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the commands first
-    start = time.monotonic()
+    start, steal = time.monotonic(), StealTime()
     try:
         results = run(chosen)
     except KeyboardInterrupt:
@@ -247,6 +248,11 @@ def main() -> int:
     for name, (passed, seconds) in results.items():
         say(f"{'passed' if passed else 'FAILED'}  {name:12} {seconds:6.1f} s")
     say(f"        in all       {time.monotonic() - start:6.1f} s, {LANES} commands at a time")
+    used = os.times()
+    say(
+        f"        processor    {used.children_user + used.children_system:6.1f} s; "
+        f"the machine's host took {steal.share():.0%} of the time"
+    )
     return 0 if all(passed for passed, _ in results.values()) else 1
 
 
