@@ -170,16 +170,22 @@ def decode_table(table: Buffer, footer: Buffer, blob_id: BlobId) -> Sequence[int
     return checksums
 
 
+def check_block(data: Buffer, table: Sequence[int], index: int, blob_id: BlobId) -> None:
+    """Raises: Corruption unless ``data`` is block ``index`` of the body that ``table`` describes."""
+    if crc64nvme(data) != table[index]:
+        raise Corruption(f"blob {blob_id.hex()}: block {index} fails its checksum")
+
+
 def decode_small(content: Buffer, blob_id: BlobId) -> tuple[memoryview, int]:
     """The body of a whole file of one block, verified, and its CRC64NVME. Raises: Corruption, also for any other file."""
     view = memoryview(content)
     footer = view[-FOOTER_BYTES:]
     size_bytes = decode_footer(footer, blob_id, len(view)).size_bytes
-    body = view[:size_bytes]
-    crc = crc64nvme(body)
-    if list(decode_table(view[size_bytes:-FOOTER_BYTES], footer, blob_id)) != [crc]:
-        raise Corruption(f"blob {blob_id.hex()}: block 0 fails its checksum")
-    return body, crc
+    body, table = view[:size_bytes], decode_table(view[size_bytes:-FOOTER_BYTES], footer, blob_id)
+    if len(table) != 1:
+        raise Corruption(f"blob {blob_id.hex()}: {len(table)} blocks instead of one")
+    check_block(body, table, 0, blob_id)
+    return body, table[0]
 
 
 def _table_to_bytes(table: array[int]) -> bytes:

@@ -12,13 +12,14 @@ from sos.blob.format import (
     FOOTER_BYTES,
     BlobLayout,
     block_size,
+    check_block,
     decode_footer,
     decode_table,
     file_bytes,
 )
 from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
-from sos.checksum import combine_crc64nvme, crc64nvme
+from sos.checksum import combine_crc64nvme
 from sos.disk import Disk, File, SystemFile
 from sos.errors import Corruption, Unavailable
 from sos.limits import BLOCK_BYTES, KIB
@@ -98,8 +99,8 @@ class OpenedFile:
         if start == 0:
             self._file.close()
             self.only_block = tail[:table_start]
-            if self._table and crc64nvme(self.only_block) != self._table[0]:
-                raise Corruption(f"blob {self._blob_id.hex()}: block 0 fails its checksum")
+            if self._table:
+                check_block(self.only_block, self._table, 0, self._blob_id)
 
     @property
     def table(self) -> Sequence[int]:
@@ -117,8 +118,7 @@ class OpenedFile:
             raise read_error(error, self._blob_id) from error
         if len(data) != wanted:
             raise Corruption(f"blob {self._blob_id.hex()}: block {index} is cut short")
-        if crc64nvme(data) != self._table[index]:
-            raise Corruption(f"blob {self._blob_id.hex()}: block {index} fails its checksum")
+        check_block(data, self._table, index, self._blob_id)
         return data
 
     def verify_all(self) -> None:

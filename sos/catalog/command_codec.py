@@ -73,6 +73,7 @@ from sos.levels import FIRST, FOURTH, SECOND, THIRD, UNKNOWN
 from sos.packing import PackingError, pack, unpack
 
 _Value = TypeVar("_Value")
+_REPORT_TAG: Final = 7  # of ``ReportHolders``, which is also told without decoding it
 
 
 # --- encoders ---------------------------------------------------------------------------
@@ -218,7 +219,7 @@ _COMMAND_FIELDS: Final[dict[type, Callable[[Any], tuple[object, ...]]]] = {
     CopyObject: _copy_object_fields,
     DeleteObject: _delete_object_fields,
     DeleteObjects: _delete_objects_fields,
-    ReportHolders: lambda c: (7, 1 + c.owes_lost, c.node, c.sequence, c.gained, c.lost),
+    ReportHolders: lambda c: (_REPORT_TAG, 1 + c.owes_lost, c.node, c.sequence, c.gained, c.lost),
     RaiseSweepFloor: lambda c: (8, 1, c.floor_index),
     RaiseLevel: lambda _: (12, 1),
     CreateAccessKey: _create_access_key_fields,
@@ -580,8 +581,8 @@ _COMMANDS: Final[dict[tuple[int, int], Callable[[list[Any]], Command]]] = {
     (4, 1): _copy_object,
     (5, 1): _delete_object,
     (6, 1): _delete_objects,
-    (7, 1): _report_holders,
-    (7, 2): lambda fields: replace(_report_holders(fields), owes_lost=True),
+    (_REPORT_TAG, 1): _report_holders,
+    (_REPORT_TAG, 2): lambda fields: replace(_report_holders(fields), owes_lost=True),
     (8, 1): _raise_sweep_floor,
     (9, 1): _create_access_key,
     (10, 1): _revoke_access_key,
@@ -625,7 +626,6 @@ COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
     (tag, version): FIRST if version == 1 and tag <= 10 else SECOND for tag, version in _COMMANDS
 } | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
-_REPORT_TAG: Final = 7
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
 
 
