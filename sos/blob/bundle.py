@@ -9,6 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing
+from functools import partial
 from typing import Final, NamedTuple
 
 from sos.blob.aligned import block_buffer
@@ -51,15 +52,20 @@ class BundleServer:
         self._pace = pace
 
     def serve(self, server: PeerServer) -> None:
-        server.add_route("POST", ROUTE, self._bundle)
+        server.add_route("POST", ROUTE, partial(self._bundle, server))
 
-    async def _bundle(self, exchange: PeerExchange) -> None:
+    async def _bundle(self, server: PeerServer, exchange: PeerExchange) -> None:
         received = await receive_ids(exchange, RESYNC_BUNDLE_BLOBS)
         if received is None:
             return
-        found = await self._files.read_small(
-            split_ids(received), bytes_max=RESYNC_BUNDLE_BLOB_BYTES
-        )
+        asked = split_ids(received)
+        found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
+        given = {blob.blob_id for blob in found}
+        for blob_id in asked:
+            if (
+                blob_id not in given
+            ):  # another holder may be asked next: this is the read that finds it
+                await server.look_at(blob_id)
         async with aclosing(self._pieces(found)) as pieces:
             await exchange.answer_body(pieces)
 
@@ -112,16 +118,27 @@ class BundleReader:
         )
 
     async def pull(
-        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob]
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], *, pace: Pace = at_once
     ) -> frozenset[BlobId]:
         """Those of ``wanted`` that were copied from one of ``sources``: each verified, and durable when this returns.
 
-        What is left out is here already, or begun, or must be asked for alone. Raises: FatalStop.
+        What is left out is here already, or begun, or must be asked for alone. ``pace``: waited for with what is asked for.
+
+        Raises: FatalStop.
         """
-        new = set(await self._files.not_begun([one.blob_id for one in wanted]))
-        by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
-        if not by_id:
-            return frozenset()
+        blob_ids = [one.blob_id for one in wanted]
+        async with self._files.under_way.alone(blob_ids):
+            new = set(await self._files.not_begun(blob_ids))
+            by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
+            if not by_id:
+                return frozenset()
+            await pace(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
+            # One of them may have died since they were chosen.
+            return await self._copy(self.sources(sources) or sources, by_id)
+
+    async def _copy(
+        self, sources: Sequence[PeerAddress], by_id: dict[BlobId, WantedBlob]
+    ) -> frozenset[BlobId]:
         received: list[SmallBlob] = []
         source = least_busy(sources, self._asked, next(iter(by_id)))[0]
         self._asked[source.node] += 1
@@ -160,6 +177,8 @@ class BundleReader:
 
 def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[SmallBlob]:
     """Each compared with the catalog, and taken off ``wanted``. Raises: Corruption."""
+    if not piece:  # such ones could go on for ever
+        raise Corruption("a piece without a blob")
     while piece:
         blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
         one = wanted.pop(blob_id, None)

@@ -31,16 +31,18 @@ class PeerExchange:
         self.query = dict(parse_qsl(parts.query))
         self.sender = sender
         self.is_answered = False
+        self._is_accepted = False
         self._connection = connection
         self._body = IncomingBody(connection, expected=head.has_body, voidable=False)
 
     @property
     def body_left(self) -> bool:
         """Whether the peer still has a body under way: the connection cannot take another request before its end."""
-        return not self._body.is_complete
+        return self._is_accepted and not self._body.is_complete
 
     def accept(self) -> None:
-        """Tell the peer to send its body: nothing stands against it so far."""
+        """Tell the peer to send its body: nothing stands against it so far. Without this none comes."""
+        self._is_accepted = True
         self._connection.write_sealed(
             Frame.ANSWER, encode_answer(AnswerHead(status=Status.ACCEPTED))
         )
@@ -90,4 +92,5 @@ class PeerExchange:
 
     async def drain_body(self) -> None:
         """Read what the peer still sends, so that it gets to read our answer; a long rest is cut off."""
-        await self._body.discard(DRAIN_BYTES_MAX)
+        if self.body_left:
+            await self._body.discard(DRAIN_BYTES_MAX)

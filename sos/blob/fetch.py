@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, suppress
 from typing import Final, Self
 
 from sos.blob.bad_copies import BadCopies
@@ -104,7 +104,6 @@ class BlobReader:
         self._on_lost = on_lost
         self._bad_copies = BadCopies(files, on_lost)
         self._opening = asyncio.Semaphore(_OPENING_MAX)
-        self._copied: dict[BlobId, asyncio.Event] = {}  # under way; set at its end
 
     async def open(
         self,
@@ -172,7 +171,7 @@ class BlobReader:
         asked = Counter(source.node for source in sources[:1])
         self._pulling += asked
         try:
-            async with self._alone(blob_id):
+            async with self._files.under_way.alone((blob_id,)):
                 if await self._has_sound(wanted, pace):
                     return 0
                 try:
@@ -181,18 +180,6 @@ class BlobReader:
                     return await self._copy(wanted, pace, goes_on=False)
         finally:
             self._pulling -= asked
-
-    @asynccontextmanager
-    async def _alone(self, blob_id: BlobId) -> AsyncGenerator[None, None]:
-        """One copy of a blob at a time: after a change of leaders two ask for it, and the second goes on with the first's."""
-        while (other := self._copied.get(blob_id)) is not None:
-            await other.wait()
-        ended = self._copied[blob_id] = asyncio.Event()
-        try:
-            yield
-        finally:
-            del self._copied[blob_id]
-            ended.set()
 
     async def _copy(self, wanted: _Wanted, pace: Pace, *, goes_on: bool) -> int:
         """How many bytes were copied. ``goes_on``: with what an earlier attempt left here. Raises: DamagedCopy."""

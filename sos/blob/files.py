@@ -30,6 +30,7 @@ from sos.blob.quarantine import BadCopy, Quarantine
 from sos.blob.reading import BlobFile, OpenedFile
 from sos.blob.sink import BlobSink, Spool, StoredBlob, write_error
 from sos.blob.threads import DiskThreads
+from sos.blob.under_way import CopiesUnderWay
 from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.disk import Disk, Lock, SystemDisk, is_no_space
@@ -60,6 +61,7 @@ class BlobFiles:
         reserve_bytes: int = BLOB_RESERVE_BYTES,
     ) -> None:
         """``on_fatal`` is called from any thread. Raises: OSError if ``prepare_directories`` was never run."""
+        self.under_way = CopiesUnderWay()
         self._directory = directory
         self._disk = disk or SystemDisk()
         self._ids = ids or SystemIds()

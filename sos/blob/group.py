@@ -97,7 +97,7 @@ def read_together(
     with BulkJob() as job:
         for blob_id in blob_ids:
             job.give_way()
-            # Who asks for this one alone is told the reason.
+            # The reason is found by a look at this one alone.
             with suppress(OSError), closing(disk.open(blob_path(directory, blob_id))) as file:
                 if (count := file.size()) <= file_bytes(bytes_max):
                     contents.append((blob_id, read_pooled(file, count, 0, is_direct=True)))

@@ -99,6 +99,21 @@ class PeerServer:
         self._routes.append((method, prefix, handler))
         self._routes.sort(key=lambda route: -len(route[1]))
 
+    async def look_at(self, blob_id: BlobId) -> None:
+        """A small replica could not be given with others: if it is missing or bad, that is told as after a read of it alone.
+
+        Raises: Unavailable: this node's catalog cannot be read.
+        """
+        try:
+            (await self._files.open(blob_id, from_disk=True)).close()
+        except FileNotFoundError:
+            if self._is_named(blob_id):
+                self._on_lost(blob_id)
+        except Corruption:
+            self._bad_copies.report(blob_id)
+        except Unavailable:
+            return  # says nothing of its bytes
+
     async def start(self, listener: socket.socket) -> None:
         """Serve connections of ``listener``, which the supervisor opened and keeps."""
         loop = asyncio.get_running_loop()

@@ -263,7 +263,8 @@ class PeerClient:
         except WireError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         finally:
-            if is_good:
+            # An older release waits for a body that it did not accept, and takes the next request for its end.
+            if is_good and (answer.status is Status.ACCEPTED or not head.has_body):
                 self._keep(peer.node, connection)
             else:
                 connection.abort()

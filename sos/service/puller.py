@@ -191,10 +191,10 @@ class Puller:
             return frozenset()
         sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
         async with self._slots_of_bundles:
-            await self._courtesy.take(sum(sizes.values()) + len(sizes) * RESYNC_BLOB_BYTES)
             copied = await self._bundles.pull(
                 group.sources,
                 [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
+                pace=self._courtesy.take,
             )
         self._pulled_blobs.add(len(copied))
         self._pulled_bytes.add(sum(sizes[blob] for blob in copied))

@@ -28,6 +28,7 @@ from sos.blob.exchange import PeerExchange
 from sos.blob.handshake import PeerAddress, greet
 from sos.blob.lateness import SLOW_S
 from sos.blob.layout import BEGUN, PINS, TEMPORARY
+from sos.blob.peer import receive_ids
 from sos.blob.peer_client import PeerClient
 from sos.blob.peer_errors import (
     Damaged,
@@ -44,7 +45,13 @@ from sos.checksum import crc64nvme
 from sos.clock import ManualClock, SystemIds
 from sos.disk import SystemDisk
 from sos.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
-from sos.limits import BLOCK_BYTES, MIB, RESYNC_BUNDLE_BLOB_BYTES, RESYNC_BUNDLE_BLOBS
+from sos.limits import (
+    BLOCK_BYTES,
+    MIB,
+    RESYNC_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOBS,
+)
 from tests.integration.blob_bed import CLUSTER, Node, listener, nodes
 
 
@@ -1327,6 +1334,136 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
         assert await bundles.pull([source.address], wanted) == frozenset()
 
     run(tmp_path, 2, test)
+
+
+def test_a_route_that_a_release_lacks_costs_the_next_request_nothing(tmp_path: Path) -> None:
+    """A rolling upgrade. The older one waits for the body that it refused, and takes the next request for its end."""
+
+    async def as_older_ones_do(exchange: PeerExchange) -> None:
+        await exchange.answer(Status.BAD_REQUEST, "no such route")
+        await exchange._body.discard(MIB)
+
+    async def test(made: list[Node]) -> None:
+        older, newer = made
+        older.server.add_route("POST", "/new", as_older_ones_do)
+        with pytest.raises(PeerRefused):
+            async with newer.peers.call(older.address, "POST", "/new", body=b"ids"):
+                pass
+
+        await newer.peers.ping(older.address)
+
+        assert not newer.peers.is_suspect(older.id)
+
+    run(tmp_path, 2, test)
+
+
+def test_a_body_that_was_not_accepted_is_not_waited_for(tmp_path: Path) -> None:
+    """The other way round: an older release sends its next request on the same connection."""
+
+    async def test(made: list[Node]) -> None:
+        older, newer = made
+        heads = (
+            RequestHead(method="POST", target="/gone", has_body=True),
+            RequestHead(method="GET", target="/ping", has_body=False),
+        )
+        connection = await older.peers._connect(newer.address)
+        with closing(connection):
+            answers = [await peer_client._ask(connection, head, 10) for head in heads]
+
+        assert [answer.status for answer in answers] == [Status.BAD_REQUEST, Status.OK]
+
+    run(tmp_path, 2, test)
+
+
+def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path) -> None:
+    """Damage is found on read: the blob may come from another holder next, and nobody would ask this one again."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3, 4)]
+        source.named.update((blob(1), blob(2), blob(3)))
+        flip(source.file(blob(2)), 5)
+        source.file(blob(3)).unlink()
+        source.file(blob(4)).unlink()  # its object was deleted meanwhile
+        BundleServer(source.files).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
+
+        assert await bundles.pull([source.address], wanted) == {blob(1)}
+
+        await source.stop_serving()  # waits for what goes to quarantine
+        assert sorted(source.lost) == [blob(2), blob(3)]
+        assert source.stored() == [blob(1).hex()]
+
+    run(tmp_path, 2, test)
+
+
+def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Path) -> None:
+    """Scenario 57: a leader that is cut off still asks for it when the next one does."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3)]
+        BundleServer(source.files).serve(source.server)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
+        paced: list[int] = []
+
+        async def pace(size_bytes: int) -> None:
+            paced.append(size_bytes)
+
+        first, second, alone = await asyncio.gather(
+            bundles.pull([source.address], wanted[:2], pace=pace),
+            bundles.pull([source.address], wanted, pace=pace),
+            target.reader.pull(**wanted[0]._asdict(), holders=[source.address]),
+        )
+
+        assert first == {blob(1), blob(2)}
+        assert second == {blob(3)}
+        assert alone == 0
+        assert paced == [2 * (20_000 + RESYNC_BLOB_BYTES), 20_000 + RESYNC_BLOB_BYTES]
+
+    run(tmp_path, 2, test)
+
+
+def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
+    """Each is a sign of life: a holder with such a bug would hold up a resync for ever."""
+
+    async def for_ever(exchange: PeerExchange) -> None:
+        async def pieces() -> AsyncIterator[tuple[bytes, int]]:
+            for _ in range(1000):
+                yield b"", crc64nvme(b"")
+                await asyncio.sleep(0.1)
+
+        await receive_ids(exchange, 1)
+        await exchange.answer_body(pieces())
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        source.server.add_route("POST", "/small", for_ever)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+
+        assert not await bundles.pull([source.address], [WantedBlob(blob(1), 20_000, bytes(8))])
+
+    run(tmp_path, 2, test)
+
+
+def test_a_holder_that_died_is_asked_for_no_further_bundle(tmp_path: Path) -> None:
+    """The sources of a thousand blobs are chosen at once."""
+
+    async def test(made: list[Node]) -> None:
+        dead, living, target = made
+        BundleServer(living.files).serve(living.server)
+        await dead.stop_serving()
+        target.peers.suspect(dead.address, down=True)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+
+        for number in range(1, 5):
+            one = await living.put(BlobId(bytes([number]) * 16), body(20_000))
+            wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64)]
+            assert await bundles.pull([dead.address, living.address], wanted) == {one.blob_id}
+
+    run(tmp_path, 3, test)
 
 
 def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:

@@ -144,7 +144,7 @@ class FakeBundles:
         return tuple(holder for holder in holders if holder.node != N2)
 
     async def pull(
-        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob]
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], **_: object
     ) -> frozenset[BlobId]:
         assert sources[0].node == N1
         self.asked.append([one.blob_id for one in wanted])
