@@ -107,13 +107,13 @@ def _at(row: dict[str, Any]) -> str:
     if row["age_s"] is None or row["age_s"] > _QUIET_S:
         return f"{row['name']} does not answer"
     if row.get("running") != "now":
-        return f"{row['name']} begins or waits for repairs"
+        return f"{row['name']} begins"
     share = f"{100 * done / total:.0f} %" if total else "0 %"
     rate = row.get("bytes_s")
     pace = f" at {rate / _MIB:.0f} MiB/s" if rate else ""
     if row.get("reads") == "catalog":
         return f"{row['name']} reads its catalog"
-    if total and done >= total:
+    if row.get("reads") == "nothing":
         return f"{row['name']} waits for {row.get('unrepaired', 0)} repairs"
     return f"{row['name']} {share}{pace}, {row.get('found', 0)} bad"
 

@@ -142,7 +142,7 @@ class Scrub:
         damaged, objects = self._damaged.shown
         return {
             "running": self._running,
-            "reads": "catalog" if position.is_in_catalog else "blobs",
+            "reads": self._reads(position),
             "last_pass_ms": self._last_pass_ms,
             "last_blobs": self._last.blobs_done,
             "last_bytes": self._last.bytes_done,
@@ -366,6 +366,11 @@ class Scrub:
             await asyncio.sleep(_REPORT_S)
 
     # --- figures ----------------------------------------------------------------------------------
+    def _reads(self, position: Position) -> str:
+        if self._running == "now" and self._now is None:  # waits for repairs
+            return "nothing"
+        return "catalog" if position.is_in_catalog else "blobs"
+
     def _start_rate(self, running: str) -> None:
         self._running = running
         position = self._now or self._position

@@ -20,6 +20,7 @@ from sos.blob.threads import DiskThreads
 from sos.catalog.answers import Counters, MemberCopies, OwedBlob
 from sos.catalog.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
 from sos.checksum import crc64nvme
+from sos.cli.scrub import _at as progress_of
 from sos.clock import SystemClock
 from sos.disk import SystemDisk, SystemFile
 from sos.errors import FatalStop, Unavailable
@@ -221,6 +222,24 @@ def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None
         expected = Expected(blob_id=name, size_bytes=row.size_bytes, crc64=row.crc64)
         checked = check_replica(SystemDisk(), str(bed.directory), expected)
         assert checked.state is State.SOUND
+
+
+def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
+    """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        _flip(bed.path(1), 100)
+        scrub = bed.make(repair_s_max=60.0)
+        running = asyncio.create_task(scrub.run_now(bed.reports.append))
+        async with asyncio.timeout(20):
+            while (values := scrub.values())["last_pass_ms"] is None:  # noqa: ASYNC110 - it tells nobody
+                await asyncio.sleep(0.005)
+        bed.repair(blob(1))
+        await running
+        return values
+
+    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for 1 repairs"
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
