@@ -215,7 +215,7 @@ class FileJournal:
 
         Also where a disk was too full for the next vote's spare it is tried again here. Raises: FatalStop.
         """
-        self._vote.keep_spare()
+        self._vote.keep_spares()
         store = self._store
         segment = store.last_segment
         if segment is None or store.failed or store.must_cut or self._commit_index >= store.stop:

@@ -2,7 +2,8 @@
 
 A vote must not need free space: whether there is some can only be asked before, and a foreign process takes it
 meanwhile. So the next vote's block is there already, in a spare file that is written in place and renamed; the block
-that the old vote gives back becomes the next spare.
+that the old vote gives back becomes the next spare, unless that process takes it, too. There are two spares, for room is
+asked for once a message, and a request for a vote writes the term first and then the vote.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from sos.raft.journal_format import Vote, encode_vote, parse_vote
 from sos.raft.journal_load import TEMPORARY_SUFFIX, damaged, stopped
 
 VOTE_NAME: Final = "vote"
-SPARE_NAME: Final = "vote.spare"
+SPARE_NAMES: Final = ("vote.spare", "vote.spare2")
 _SPARE_BYTES: Final = 4096  # a block of every common file system; a vote is far shorter
 
 
@@ -27,6 +28,7 @@ class VoteFile:
     def __init__(self, disk: Disk, directory: str, *, incarnation: str, vote: Vote) -> None:
         self._disk = disk
         self._directory = directory
+        self._spares = [os.path.join(directory, name) for name in SPARE_NAMES]
         self._incarnation = incarnation
         self._failed = False
         self.vote = vote
@@ -62,16 +64,16 @@ class VoteFile:
             self._replace(vote)
         except OSError as error:
             raise stopped(self._directory, "vote", error) from error
-        self.keep_spare()
+        self.keep_spares()
         self._failed = False
 
     def _replace(self, vote: Vote) -> None:
         failpoints.hit("vote.before_save")
         path = os.path.join(self._directory, VOTE_NAME)
-        spare = os.path.join(self._directory, SPARE_NAME)
         data = encode_vote(vote, self._incarnation)
-        if not self._has_spare():
-            self._make_spare()
+        spare = next(filter(self._has_block, self._spares), None)
+        if spare is None:
+            self._make_spare(spare := self._spares[0])
         file = self._disk.open(spare, writable=True)
         try:
             file.pwrite(data, 0)
@@ -84,27 +86,25 @@ class VoteFile:
         self.vote = vote
         failpoints.hit("vote.after_save")
 
-    def keep_spare(self) -> None:
-        """Have a block for the next vote, as soon as there is space for one. Raises: FatalStop."""
-        if self._has_spare():
-            return
-        try:
-            self._make_spare()
-        except DiskFull:
-            temporary = os.path.join(self._directory, SPARE_NAME + TEMPORARY_SUFFIX)
-            if self._disk.exists(temporary):
-                self._disk.unlink(temporary)
-        except OSError as error:
-            raise stopped(self._directory, "vote", error) from error
+    def keep_spares(self) -> None:
+        """Have blocks for the next votes, as soon as there is space for them. Raises: FatalStop."""
+        for path in self._spares:
+            try:
+                if not self._has_block(path):
+                    self._make_spare(path)
+            except DiskFull:
+                if self._disk.exists(path + TEMPORARY_SUFFIX):
+                    self._disk.unlink(path + TEMPORARY_SUFFIX)
+                return
+            except OSError as error:
+                raise stopped(self._directory, "vote", error) from error
 
-    def _has_spare(self) -> bool:
-        """An empty file has no block: a vote that found no space left one before a spare was named last."""
-        path = os.path.join(self._directory, SPARE_NAME)
-        return self._disk.exists(path) and self._disk.size(path) > 0
+    def _has_block(self, spare: str) -> bool:
+        """An empty file has none: a vote that found no space left one before a spare was named last."""
+        return self._disk.exists(spare) and self._disk.size(spare) > 0
 
-    def _make_spare(self) -> None:
+    def _make_spare(self, path: str) -> None:
         """A spare has its name only once it has its block. Raises: DiskFull, OSError, FatalStop."""
-        path = os.path.join(self._directory, SPARE_NAME)
         temporary = path + TEMPORARY_SUFFIX
         file = self._disk.create(temporary)
         try:

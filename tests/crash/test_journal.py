@@ -324,7 +324,7 @@ def test_a_killed_process_loses_nothing_it_wrote_and_torn_tails_are_cut(
         killed = point.disk.clone()
         killed.crash()
         journal = check(point, killed)
-        for _ in range(6):
+        for _ in range(24):  # one of 400 draws tears a tail
             cut = killed.clone()
             cut.power_loss(rng)
             assert open_small(cut)[:] == journal[:]

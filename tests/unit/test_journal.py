@@ -442,6 +442,22 @@ def test_a_vote_needs_no_free_space(tmp_path: Path) -> None:
         again.close()
 
 
+def test_term_and_vote_of_one_request_need_no_free_space() -> None:
+    """Room is asked for once a message, and who fills the disk may take the block that the first write gave back."""
+    disk = make_disk()
+    journal = open_small(disk)
+    fill(journal, 1, 1)
+    disk.is_full = True
+
+    journal.setCurrentTerm(1, None)
+    journal.setCurrentTerm(1, "n1@00")
+
+    disk.is_full = False
+    for state in disk.power_loss_states():
+        again = open_small(state)
+        assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (1, "n1@00")
+
+
 def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
     """The spare that found no room is made within a second of there being some, and then a vote needs none."""
     disk = make_disk()
@@ -466,6 +482,7 @@ def test_a_spare_without_a_block_is_none() -> None:
     journal = open_small(disk)
     fill(journal, 1, 1)
     disk.unlink(f"{DIRECTORY}/vote.spare")
+    disk.unlink(f"{DIRECTORY}/vote.spare2")
     disk.fail("pwrite", 1, "enospc", part="vote")
     with pytest.raises(FatalStop):
         journal.setCurrentTerm(1, "n1@00")
