@@ -62,9 +62,8 @@ class BundleServer:
         found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
         given = {blob.blob_id for blob in found}
         for blob_id in asked:
-            if (
-                blob_id not in given
-            ):  # another holder may be asked next: this is the read that finds it
+            # Another holder may be asked next: this is the read that finds it.
+            if blob_id not in given:
                 await server.look_at(blob_id)
         async with aclosing(self._pieces(found)) as pieces:
             await exchange.answer_body(pieces)

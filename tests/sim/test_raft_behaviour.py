@@ -613,7 +613,9 @@ def test_a_fetched_copy_that_the_log_has_overtaken_is_refused(decision: InstallD
 def test_a_torn_tail_is_cut_and_nothing_acknowledged_with_it() -> None:
     """Scenario 52; P1, faults.md 3.3 ("torn tail cut"): the power goes between a write of several sectors and its sync."""
     bed, leader, (near, _) = _ready()
-    for _ in range(30):  # each time it is drawn which sectors stay
+    for turn in range(2000):  # each time it is drawn which sectors stay, and few draws tear
+        if turn >= 30 and bed.world.counts["torn_tail"]:
+            break
         near.power_fails_at_write = True
         bed.write(leader, padding=600)
         assert bed.world.wait_for(lambda: not near.is_up, 1.0)

@@ -159,15 +159,20 @@ class Watch:
         elif code == EXIT_REMOVED and machine.is_leaving:
             machine.is_leaving = False
             self._removed.add(machine.node_id)
-        elif code == EXIT_USAGE and any(
-            abs(other.clock.wall_offset_ms) > _SKEW_MS for other in self.machines.values()
-        ):
+        elif code == EXIT_USAGE and any(map(self._had_wrong_clock, self.machines.values())):
             self._world.count("refused_for_its_clock")  # a node that lost its disk is a new one
         elif code == EXIT_DAMAGE and machine.may_be_damaged:
             machine.may_be_damaged = False
             machine.node_id = NodeId("")  # it comes back as an empty member
         else:
             self.fail("P19", f"{machine.name} ended with {code}: {why}")
+
+    def _had_wrong_clock(self, machine: Machine) -> bool:
+        """Now, or within the last second: a node ends a moment after the last of the others refused it."""
+        set_at, former_ms = machine.former_clock
+        if self._world.now - set_at < 1.0 and abs(former_ms) > _SKEW_MS:
+            return True
+        return abs(machine.clock.wall_offset_ms) > _SKEW_MS
 
     def dropped(self, machine: Machine, name: str) -> None:
         """P13: what this node's applied catalog names stays."""

@@ -216,4 +216,4 @@ class Injector:
         machine.clock.set_rate(fault.amount)
 
     def _wall_clock(self, machine: Machine, fault: Fault) -> None:
-        machine.clock.wall_offset_ms = int(fault.amount * 1000)
+        machine.set_wall_clock(int(fault.amount * 1000))

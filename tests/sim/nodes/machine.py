@@ -79,6 +79,10 @@ class Machine:
         self.node_id = NodeId("")
         self.may_be_damaged = False
         self.is_leaving = False  # somebody asked for its removal
+        self.former_clock = (
+            0.0,
+            0,
+        )  # when its wall clock was last set, and its offset in ms until then
         self.was_full = False  # its disk: processes may have ended for that
         self.io_errors: list[PlannedFault] = []  # of syncs, whose process has not ended yet
         self.journal: FileJournal | None = None  # also a dead core's: it tells what its disk has
@@ -194,6 +198,12 @@ class Machine:
         cores = [] if self.core is None else [self.core.loop]
         return cores + [gateway.loop for gateway in self.gateways.values()]
 
+    def set_wall_clock(self, offset_ms: int) -> None:
+        """So far from the true time."""
+        if offset_ms != self.clock.wall_offset_ms:
+            self.former_clock = (self.world.now, self.clock.wall_offset_ms)
+            self.clock.wall_offset_ms = offset_ms
+
     def heal(self) -> None:
         """Whatever was done to it ends, and its node runs."""
         self.crash_in = None
@@ -201,7 +211,7 @@ class Machine:
         self.disk.planned.clear()
         self.disk.is_full = False
         self.clock.set_rate(1.0)
-        self.clock.wall_offset_ms = 0
+        self.set_wall_clock(0)
         for loop in self.loops():
             loop.resume()
         if self.gateways and not self.is_up:
