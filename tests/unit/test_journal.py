@@ -468,6 +468,7 @@ def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
     assert disk.listing(DIRECTORY).count("vote.spare") == 0
 
     journal.onOneSecondTimer()
+    assert disk.size(f"{DIRECTORY}/vote.spare") > 0  # the next vote would do with the other one
     disk.fail("create", 1, "enospc", part="vote")
     journal.setCurrentTerm(2, "n1@00")
 

@@ -79,10 +79,8 @@ class Machine:
         self.node_id = NodeId("")
         self.may_be_damaged = False
         self.is_leaving = False  # somebody asked for its removal
-        self.former_clock = (
-            0.0,
-            0,
-        )  # when its wall clock was last set, and its offset in ms until then
+        # When its wall clock was last set, and its offset in ms until then.
+        self.former_clock = (0.0, 0)
         self.was_full = False  # its disk: processes may have ended for that
         self.io_errors: list[PlannedFault] = []  # of syncs, whose process has not ended yet
         self.journal: FileJournal | None = None  # also a dead core's: it tells what its disk has
