@@ -84,12 +84,13 @@ def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) ->
 
 def _fail_calls(paths: Sequence[str], every: int, end: float) -> dict[str, object]:
     """One run for each call of each path, for each way to fail."""
-    from tests.crash.calls import KINDS, run_path, sample
+    from tests.crash.calls import KINDS, WRITE_KINDS, run_path, sample, writes
 
     runs = problems = 0
     for path in paths:
-        calls = sample(path, every)
-        for kind in KINDS:
+        plan: dict[str, Sequence[int]] = dict.fromkeys(KINDS, sample(path, every))
+        plan |= dict.fromkeys(WRITE_KINDS, writes(path))
+        for kind, calls in plan.items():
             for call in calls:
                 if time.monotonic() > end:
                     return {"runs": runs, "whole": False, "problems": problems}

@@ -12,15 +12,19 @@ import ctypes
 import errno
 import fcntl
 import os
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import Final, Protocol, runtime_checkable
+from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+
+_Bytes = bytes | bytearray | memoryview
+_Target = TypeVar("_Target")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +38,7 @@ class FileIdentity:
 class File(Protocol):
     """An open file. There is no position: every access names its offset."""
 
-    def pwrite(self, data: bytes | bytearray | memoryview, offset: int) -> None:
+    def pwrite(self, data: _Bytes, offset: int) -> None:
         """Write all of ``data``. Raises: DiskFull (a part may be written), OSError."""
         ...
 
@@ -116,6 +120,18 @@ class Disk(Protocol):
         ...
 
 
+def write_all(
+    pwrite: Callable[[_Target, _Bytes, int], int], target: _Target, data: _Bytes, offset: int
+) -> None:
+    """All of ``data`` by a call that may take a part of it, as ``os.pwrite`` may (POSIX write).
+
+    It goes on after a short write: the next call says why it was short. Raises: what ``pwrite`` does.
+    """
+    done = pwrite(target, data, offset)
+    while done < len(data):
+        done += pwrite(target, memoryview(data)[done:], offset + done)
+
+
 class SystemFile:
     """A descriptor of the operating system."""
 
@@ -125,18 +141,11 @@ class SystemFile:
         self._fd = fd
         self._path = path
 
-    def pwrite(self, data: bytes | bytearray | memoryview, offset: int) -> None:
+    def pwrite(self, data: _Bytes, offset: int) -> None:
         try:
-            written = os.pwrite(self._fd, data, offset)
-            if written != len(data):
-                self._pwrite_rest(memoryview(data), written, offset)
+            write_all(os.pwrite, self._fd, data, offset)
         except OSError as error:
             raise _told_apart(error, self._path) from error
-
-    def _pwrite_rest(self, data: memoryview, done: int, offset: int) -> None:
-        """Go on after a short write: the next call says why it was short."""
-        while done < len(data):
-            done += os.pwrite(self._fd, data[done:], offset + done)
 
     def pread(self, count: int, offset: int) -> bytes:
         data = os.pread(self._fd, count, offset)

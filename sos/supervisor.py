@@ -309,6 +309,8 @@ class Node:
                 continue
             del self._gateways[number]
             if self.phase is not NodePhase.RUNNING:
+                if code == EXIT_DISK:  # a request that was drained met it: the next start must know
+                    self.exit_code = self.exit_code or code
                 continue
             if code in _NODE_ENDING_CODES:
                 self.exit_code = code

@@ -18,7 +18,7 @@ from typing import Final, Protocol, cast
 
 import lmdb
 
-from sos.disk import is_no_space
+from sos.disk import is_no_space, write_all
 from sos.errors import Corruption, DiskFull, SosError, Unavailable
 
 Environment = lmdb.Environment
@@ -219,7 +219,7 @@ def write_pointer(directory: Path, generation: int) -> None:
     temporary = directory / f"{POINTER}.tmp"
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
-        os.write(descriptor, b"%d\n" % generation)
+        write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
         os.fsync(descriptor)
     finally:
         os.close(descriptor)

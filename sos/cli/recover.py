@@ -137,5 +137,5 @@ def next_steps(survey: Survey, plan: Plan) -> list[str]:
     return [
         *lines,
         "never start one of those that were left out with its old directory (it ends once it hears of this, and not "
-        "before): `sos rejoin DIR` makes it an empty node that `sos member add` lets in again",
+        "before): `sos rejoin DIR` makes it an empty node, which is let in again by itself; `sos member add` waits for that",
     ]

@@ -68,10 +68,32 @@ class Situation:
     relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # members as they say
     absent: Mapping[str, Absent] = field(default_factory=dict)  # by name that is dialed in vain
     level: int = FIRST  # what a newcomer must apply (``sos.levels``)
+    disk_low: frozenset[NodeId] = frozenset()  # they take no blob
+    disk_full: frozenset[NodeId] = frozenset()  # they take no log entry either
 
     def can_commit(self, members: MemberList) -> bool:
-        """Whether a majority of ``members`` is connected."""
-        return len(members.nodes & self.connected) >= members.majority
+        """Whether a majority of ``members`` is connected and takes entries."""
+        return len(members.nodes & self.connected - self.disk_full) >= members.majority
+
+    def stops_writes(self, members: MemberList) -> bool:
+        """Whether new blobs find their write quorum under the list in force, and would not under ``members``."""
+        return self._takes_blobs(self.members) and not self._takes_blobs(members)
+
+    def _takes_blobs(self, members: MemberList) -> bool:
+        staying = {member.node for member in members.members if not member.leaving}
+        able = self.connected - self.disk_low - self.disk_full
+        return len(staying & able) >= members.blob_quorum
+
+    def hindrances(self, members: MemberList) -> str:
+        """Who of ``members`` takes no blob, and why; empty if all do."""
+        away = [member.name for member in members.members if member.node not in self.connected]
+        told = [f"{', '.join(away)} cannot be reached"] if away else []
+        told += [
+            f"the disk of {member.name} is {'full' if member.node in self.disk_full else 'nearly full'}"
+            for member in members.members
+            if member.node in self.connected & (self.disk_low | self.disk_full)
+        ]
+        return " and ".join(told)
 
 
 @value()
@@ -120,6 +142,11 @@ def next_step(situation: Situation) -> Step | None:
             return step
         waits.append(step)
     return next((wait for wait in waits if wait.is_near), waits[0] if waits else None)
+
+
+def first_of(step: Step | None, wanted: Step | None) -> Step | None:
+    """What can be done for a newcomer goes before what a person ``wanted``; what it waits for does not."""
+    return step if wanted is None or isinstance(step, ProposeList | HandOver) else wanted
 
 
 def warnings(situation: Situation) -> list[str]:
@@ -178,10 +205,9 @@ def _clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
         )
     rest = situation.members.without(old.node)
     if not rest.members or not situation.can_commit(rest):
-        away = sorted(_name(one) for one in rest.nodes - situation.connected)
         return Wait(
             reason=f"quorum_impossible: {name} came back without its data and cannot be admitted while "
-            f"{', '.join(away) or 'every other member'} cannot be reached"
+            f"{situation.hindrances(rest) or 'every other member cannot be reached'}"
         )
     if not situation.may_change:
         return _before_change(name)
@@ -221,9 +247,8 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             s3_address=newcomer.s3_address,
         )
     )
-    if not situation.can_commit(proposed):
-        away = sorted(_name(one) for one in members.nodes - situation.connected)
-        return Wait(reason=f"{name} is admitted once {', '.join(away)} can be reached")
+    if not situation.can_commit(proposed) or situation.stops_writes(proposed):
+        return Wait(reason=f"{name} is not admitted while {situation.hindrances(proposed)}")
     if not situation.may_change:
         return _before_change(name)
     return ProposeList(members=proposed, why=f"{node} has the log")

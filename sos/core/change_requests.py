@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from sos.catalog.model import NodeId
@@ -12,7 +12,7 @@ from sos.core.change_words import Action, BadChange, Change, ChangeAnswer, Chang
 from sos.core.changes import Changes
 from sos.core.messages import AppKind, AppRefused, known_fields
 from sos.packing import pack
-from sos.raft.dialing import Resolver
+from sos.raft.dialing import Resolver, is_answered
 from sos.settings import parse_address
 
 _ANSWER_S_MAX: Final = 5.0  # a barrier may wait for an election
@@ -53,10 +53,12 @@ class ChangeRequests:
         situation: Callable[[], Situation],
         removed: Callable[[], NodeId | None],
         told_leader: Callable[[], NodeId | None] = lambda: None,
+        running: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         """``removed``: this node's own id once it was removed: it has no leader that could say so.
 
         ``told_leader``: who says that it leads, for a node that is no member: nobody sends it the log.
+        ``running``: the address in the list, by name, of each member that this node hears.
         """
         self._raft = raft
         self._changes = changes
@@ -64,13 +66,15 @@ class ChangeRequests:
         self._situation = situation
         self._removed = removed
         self._told_leader = told_leader
+        self._running = running
         self._waiting: dict[int, Answered] = {}
         self._count = 0
 
     async def ask(self, document: object) -> dict[str, Any]:
         """What the leader says of a change, as the admin listener tells it. Raises: ValueError."""
         change = parse_change(document)
-        answer = self._own_end(change) or await _nowhere(change) or await self._ask_leader(change)
+        answer = self._own_end(change) or await _nowhere(change, self._running().get(change.name))
+        answer = answer or await self._ask_leader(change)
         answer = (
             self._own_end(change) or answer
         )  # it may have come meanwhile, with the end of every link
@@ -155,21 +159,30 @@ class ChangeRequests:
         self._raft.send_app(peer, payload)
 
 
-async def _nowhere(change: Change) -> ChangeAnswer | None:
-    """A refusal, where a member would move to a host without an address. Who is added is dialed, and that tells it."""
+async def _nowhere(change: Change, runs_at: str | None) -> ChangeAnswer | None:
+    """A refusal, where a member would move to a host without an address. Who is added is dialed, and that tells it.
+
+    One that runs must answer there: the others would send it no blob any more. Of one that does not, nobody can tell.
+    """
     if change.action is not Action.MOVE:
         return None
     address = parse_address(change.address)
+    resolver = Resolver(address.host, address.port)
+    reason: str | None = None
     try:
         async with asyncio.timeout(_LOOK_UP_S_MAX):
-            await Resolver(address.host, address.port).addresses(asyncio.get_running_loop())
+            found = await resolver.addresses(asyncio.get_running_loop())
     except TimeoutError:
         reason = f"{address.host} has no address: nobody answered within {_LOOK_UP_S_MAX:.0f} s"
     except OSError as error:
         reason = str(error)
     else:
-        return None
-    return ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
+        if runs_at not in (None, change.address) and not await is_answered(found):
+            reason = (
+                f"{change.name} runs, and nothing answers at {change.address}: correct the address; or stop {change.name}, "
+                f"repeat this, and start it with --listen {change.address}"
+            )
+    return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
 
 
 # --- on the wire --------------------------------------------------------------------------------------

@@ -26,6 +26,7 @@ from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
 _GONE_S: Final = 60.0  # without a word: more than a restart
+_COMES_BACK: Final = "lost its disk, and started again it comes back by itself"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,19 +148,41 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
         return _working(text, Wait(reason=text))
     if situation.leader == member.node:
         return _hand_over(member, rest, situation)
-    if not member.leaving and _may_hold_more(member, rest, situation):
+    if not member.leaving:
+        return _mark(member, rest, change.lost, situation)
+    return _see_out(member, rest, change.lost, situation)
+
+
+def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+    """From its mark on it counts for no new blob, and still for the size of the quorum (protocols.md 3.6).
+
+    Of four, the three others are needed until it is gone: if one of them takes no blob, that must be a matter of moments.
+    """
+    name = member.name
+    if _may_hold_more(member, rest, situation):
         text = f"{name} is compared first: it may have blobs that others lack"
         return _working(text, Wait(reason=text))
-    if not member.leaving:
-        kept = _is_kept(member, change.lost, situation)
-        if kept is not None:
-            return kept
-        step: Step = ProposeList(
-            members=situation.members.with_member(replace(member, leaving=True)),
-            why=f"{name} is leaving",
+    kept = _is_kept(member, lost, situation)
+    if kept is not None:
+        return kept
+    marked = situation.members.with_member(replace(member, leaving=True))
+    copying = [NodeId(m.node) for m in rest.members if _may_get_more(NodeId(m.node), situation)]
+    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.majority:
+        text = (
+            f"{name} leaves once more of the others hold every blob: writes would stop until then, for "
+            f"{situation.hindrances(rest)}"
         )
-        return _working(f"{name} is marked as leaving", step)
-    return _see_out(member, rest, change.lost, situation)
+        etas = [situation.eta_s[node] for node in copying if node in situation.eta_s]
+        return _working(text, Wait(reason=text), eta_s=max(etas, default=None))
+    step = ProposeList(members=marked, why=f"{name} is leaving")
+    return _working(f"{name} is marked as leaving", step)
+
+
+def _may_get_more(node: NodeId, situation: Situation) -> bool:
+    """Whether it lacks, for all that is known, a blob that somebody within reach has."""
+    owed = situation.blobs_owed.get(node)
+    has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
+    return node not in situation.in_sync and not has_all
 
 
 def _is_kept(member: Member, lost: int, situation: Situation) -> Verdict | None:
@@ -270,7 +293,8 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
     Else four members would need three for as long as the new one copies, and one more failure would stop all.
     """
     removal = _judge_removal(change, situation)
-    if member_of(situation, change.name) is None:
+    is_healing = comes_back(change.name, situation)
+    if member_of(situation, change.name) is None and not is_healing:
         is_new_in = member_of(situation, change.new) is not None
         if removal.answer.state is ChangeState.REFUSED or not is_new_in:
             return _refused(_unknown(change.name, situation))
@@ -287,14 +311,17 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
             "an empty directory, and it takes that place by itself"
         )
     added = _judge_add(change.new, change.address, situation)
-    if added.answer.state is not ChangeState.DONE:
+    if added.answer.state is ChangeState.REFUSED:
+        return added
+    if added.answer.state is ChangeState.WORKING:
         is_gone = old is not None and _is_gone(old, change.lost, situation)
         return removal if is_gone and new is not None and removal.step is not None else added
     if removal.answer.state is ChangeState.DONE:
         lost = "" if new is None else _lost(NodeId(new.node), situation)
         left = _count(len(situation.members.members))
+        back = f"; {change.name} {_COMES_BACK}" if is_healing else ""
         return _done(
-            f"{change.new} at {change.address} is a member, {change.name} is none: {left}{lost}"
+            f"{change.new} at {change.address} is a member, {change.name} is none: {left}{lost}{back}"
         )
     if removal.answer.state is ChangeState.WORKING:
         # The new one may have been there for long, and meant by mistake: then this only removes the old one.
@@ -305,10 +332,15 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
 
 
 def _came_for(old: Member, new: Member, situation: Situation) -> bool:
-    """Whether ``new`` may have come in to replace ``old``, by this command or by itself: it is the younger member."""
+    """Whether ``new`` may have come in to replace ``old``, by this command or by itself: it is the younger member.
+
+    One that lost its disk and came back may be as old as the oldest.
+    """
     since = situation.since_index
-    new_since = since.get(NodeId(new.node))
-    return old.leaving or new_since is None or new_since > since.get(NodeId(old.node), 0)
+    new_since, old_since = since.get(NodeId(new.node)), since.get(NodeId(old.node), 0)
+    if comes_back(old.name, situation):
+        old_since = min(since.values(), default=0)
+    return old.leaving or new_since is None or new_since > old_since
 
 
 def _is_gone(member: Member, lost: int, situation: Situation) -> bool:
@@ -330,9 +362,7 @@ def _judge_removal(change: Change, situation: Situation) -> Verdict:
         return _working(f"{name} is being admitted again; it is removed after that")
     if verdict.answer.state is not ChangeState.DONE:
         return verdict
-    return _done(
-        f"{name} is no member; it lost its disk, and started again it comes back by itself"
-    )
+    return _done(f"{name} is no member; it {_COMES_BACK}")
 
 
 # --- words --------------------------------------------------------------------------------------------
@@ -350,13 +380,10 @@ def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | N
 
 
 def _no_majority(rest: MemberList, situation: Situation) -> str | None:
-    """Why the members of ``rest`` could commit nothing now; None if they can."""
-    if situation.can_commit(rest):
+    """Why the members of ``rest`` could commit nothing now, or store no blob where all can; None if they can."""
+    if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
-    away = [NodeId(m.node) for m in rest.members if m.node not in situation.connected]
-    return (
-        f"{_names(away)} cannot be reached, and {rest.majority} of {len(rest.members)} are needed"
-    )
+    return f"{situation.hindrances(rest)}, and {rest.majority} of {len(rest.members)} are needed"
 
 
 def _two_left(situation: Situation) -> str:

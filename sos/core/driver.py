@@ -103,6 +103,7 @@ class MemberDriver:
         raft = self._raft
         views = self._views() if views is None else views
         reports = {view.node: self._peers.report(view.node) for view in views}
+        disks = {view.node: self._peers.disk(view.node) for view in views}
         removals = self._removals()
         out = {removal.node for removal in removals}
         etas = {view.node: self._catch_up.eta_s(view.node) for view in views}
@@ -143,6 +144,8 @@ class MemberDriver:
             relocated=self._contacts.relocated.known(),
             absent=self._contacts.absent(),
             level=self._level(),
+            disk_low=frozenset(node for node, one in reports.items() if one and one.is_disk_low),
+            disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
         )
 
     def _whole(self, members: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:
@@ -186,8 +189,7 @@ class MemberDriver:
     def _advance(self, situation: Situation) -> None:
         step, wanted = admission.next_step(situation), self._changes.next_step(situation)
         is_near = any(isinstance(one, Wait) and one.is_near for one in (step, wanted))
-        if wanted is not None and (step is None or isinstance(step, Wait)):
-            step = wanted
+        step = admission.first_of(step, wanted)
         if len(situation.members.members) == 1:  # whoever comes in has to reach it
             step = follow(situation) or step
         self._contacts.expected = self._changes.expected(situation)
@@ -224,6 +226,9 @@ class MemberDriver:
             log.info("core.members.waits", why=text)
 
     def _feed(self, situation: Situation, wanted: frozenset[NodeId]) -> None:
+        """Nobody before an entry of this term is committed (docs/decisions/0090)."""
+        if not self._raft.has_committed_own_term:
+            wanted = frozenset()
         learners = {
             node: newcomer for node, newcomer in situation.newcomers.items() if node in wanted
         }

@@ -29,7 +29,7 @@ from sos.core.holders import HolderReports
 from sos.core.inbox import Inbox
 from sos.core.jobs import Jobs
 from sos.core.log_holds import LogHolds
-from sos.core.members import blob_quorum, member_states, to_raft_list
+from sos.core.members import member_states, to_raft_list
 from sos.core.messages import encode_log_end
 from sos.core.only_member import OnlyMember
 from sos.core.proposer import OwnProposals, Proposer, Row
@@ -210,6 +210,7 @@ class Member:
             situation=self.driver.situation,
             removed=lambda: self.node if self._is_removed else None,
             told_leader=self.peers.teller,
+            running=self._running_at,
         )
         self._list = self.raft.members  # as it was last followed
         self._rounds = Rounds(
@@ -427,6 +428,10 @@ class Member:
         """Peers with an open connection."""
         return self._transport.connected()
 
+    def _running_at(self) -> dict[str, str]:
+        here = {self.node, *self.connected()}
+        return {row.name: row.address for row in self.raft.members.members if row.node in here}
+
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
         """A command of the core's own. Raises: Unavailable, OutcomeUnknown."""
         return await self.own.propose(command, deadline_s=deadline_s)
@@ -510,7 +515,7 @@ class Member:
             leader=None if leader is None else NodeId(leader),
             is_leader=self.raft.is_leader,
             members=member_states(members, own=self.node, connected=self._transport.connected()),
-            write_quorum=blob_quorum(members),
+            write_quorum=members.blob_quorum,
             is_disk_low=self._is_disk_low(),
             others=self.contacts.others(self.driver.learners),
             is_removed=self._is_ending,

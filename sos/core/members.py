@@ -25,12 +25,6 @@ def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberLi
     return MemberList(members=tuple(sorted(rows, key=lambda row: row.node)), epoch=epoch)
 
 
-def blob_quorum(members: MemberList) -> int:
-    """How many staying members must hold a new blob (the rule of ``catalog.rules.blob.write_quorum``)."""
-    staying = sum(not member.leaving for member in members.members)
-    return max(1, min(members.majority, staying))
-
-
 def member_states(
     members: MemberList, *, own: NodeId, connected: Collection[str]
 ) -> tuple[MemberState, ...]:

@@ -15,7 +15,6 @@ from sos.core.catchup import MemberView
 from sos.core.floor import FloorSamples
 from sos.core.gossip import check_digests
 from sos.core.handover import DiskReport, HandOver, Successor
-from sos.core.members import blob_quorum
 from sos.core.messages import NodeReport
 from sos.core.risk import Copies
 from sos.core.stopped import StoppedReaders
@@ -124,7 +123,7 @@ class Rounds:
             if one.is_connected and one.node in listed
         ]
         away = [one.node for one in views if not one.is_connected and one.node in listed]
-        node.risks.update(copies, away=away, quorum=blob_quorum(node.raft.members), blobs=blobs)
+        node.risks.update(copies, away=away, quorum=node.raft.members.blob_quorum, blobs=blobs)
 
     def _mind_own_disk(self, own: DiskReport, views: list[MemberView]) -> None:
         """A leader whose disk is too slow, full or put back hands over to a member whose disk is better."""

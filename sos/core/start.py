@@ -24,7 +24,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.config import Config, Secrets
 from sos.core.returning import load_or_return
-from sos.disk import Disk, Lock
+from sos.disk import Disk, Lock, write_all
 from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
@@ -134,7 +134,7 @@ def write_root_keys(data: str, record: FormationRecord) -> str:
             f"SOS_ROOT_ACCESS_KEY={record.root_access_key}\n"
             f"SOS_ROOT_SECRET_KEY={record.root_secret_key}\n"
         )
-        os.write(descriptor, text.encode())
+        write_all(os.pwrite, descriptor, text.encode(), 0)
         os.fsync(descriptor)
     finally:
         os.close(descriptor)

@@ -12,6 +12,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from sos.clock import IdSource
@@ -120,6 +121,18 @@ class Dialer:
         if not connection.settled.done():
             connection.close(Ended(f"it does not answer the handshake within {PEER_DEAD_S:g} s"))
         return None if connection.was_opened else connection.ended
+
+
+async def is_answered(addresses: _Resolved) -> bool:
+    """Whether anybody takes a connection at one of ``addresses`` in the time that a node has for that."""
+    loop = asyncio.get_running_loop()
+    for _, (host, port) in addresses:
+        with suppress(OSError):  # also a TimeoutError
+            async with asyncio.timeout(PEER_CONNECT_S_MAX / len(addresses)):
+                transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
+            transport.close()
+            return True
+    return False
 
 
 def _reason(error: OSError) -> str:

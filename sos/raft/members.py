@@ -50,6 +50,12 @@ class MemberList:
     def majority(self) -> int:
         return len(self.members) // 2 + 1
 
+    @property
+    def blob_quorum(self) -> int:
+        """How many staying members must hold a new blob (the rule of ``catalog.rules.blob.write_quorum``)."""
+        staying = sum(not member.leaving for member in self.members)
+        return max(1, min(self.majority, staying))
+
     def without(self, node: str) -> MemberList:
         """The list that removes ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))

@@ -243,6 +243,11 @@ class RaftNode:
             self._wake()
 
     @property
+    def has_committed_own_term(self) -> bool:
+        """Whether this node leads, and a majority has an entry of its term."""
+        return self._core.is_leader() and self._core.own_term_committed()
+
+    @property
     def may_change_members(self) -> bool:
         """Whether this leader may append a list now, and has applied the last one (protocols.md 3.2)."""
         return self._core.own_term_committed() and self._membership.is_applied
@@ -250,8 +255,7 @@ class RaftNode:
     @property
     def list_to_record(self) -> MemberList | None:
         """What this leader must propose before any other list: the survivors' list of `sos recover`."""
-        is_able = self._core.is_leader() and self._core.own_term_committed()
-        return self._membership.unrecorded if is_able else None
+        return self._membership.unrecorded if self.has_committed_own_term else None
 
     @property
     def is_recovering(self) -> bool:

@@ -296,13 +296,7 @@ class Scrub:
         if record is None or self._self_id not in record.holders or blob in self._open:
             return False  # forgotten meanwhile, or found by a read that reported it
         hit("scrub.found")
-        if checked.state is State.DAMAGED:
-            is_gone = await self._files.quarantine(
-                blob, size_bytes=expected.size_bytes, crc64=expected.crc64
-            )
-        else:
-            is_gone = not await self._files.exists(blob)
-        if not is_gone:
+        if not await self._put_away(checked):
             return False
         log.error("scrub.replica.lost", blob=blob.hex(), state=checked.state.value, why=checked.why)
         hit("scrub.put_away")
@@ -310,6 +304,15 @@ class Scrub:
         self._open[blob] = expected
         self._on_lost(blob)
         return True
+
+    async def _put_away(self, checked: Checked) -> bool:
+        """Whether no file has the name of this damaged or missing copy now."""
+        expected = checked.expected
+        if checked.state is not State.DAMAGED:
+            return not await self._files.exists(expected.blob_id)
+        return await self._files.quarantine(
+            expected.blob_id, size_bytes=expected.size_bytes, crc64=expected.crc64
+        )
 
     # --- what becomes of it -----------------------------------------------------------------------
     async def _wait_repaired(self) -> None:
@@ -336,11 +339,18 @@ class Scrub:
             if record is None:
                 del self._open[blob]
             elif self._self_id in record.holders:
-                checked = await self._checker.check([expected])
-                if checked[0].state is State.SOUND and blob in self._open:  # two tasks look
-                    del self._open[blob]
-                    self._repaired += 1
-                    log.info("scrub.replica.repaired", blob=blob.hex())
+                (checked,) = await self._checker.check([expected])
+                await self._look_at_counted(checked)
+
+    async def _look_at_counted(self, checked: Checked) -> None:
+        """A find that the catalog counts: made again, or its loss is not committed yet, or the new copy is bad as well."""
+        blob = checked.expected.blob_id
+        if checked.state is State.SOUND:
+            if self._open.pop(blob, None) is not None:  # two tasks look
+                self._repaired += 1
+                log.info("scrub.replica.repaired", blob=blob.hex())
+        elif checked.state is not State.UNREADABLE and await self._put_away(checked):
+            self._on_lost(blob)
 
     async def _watch(self, report: Report) -> None:
         """Tell now and then; a blob that nobody holds is owed by every member, so the owed list shows it."""

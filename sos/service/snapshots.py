@@ -20,6 +20,7 @@ from sos.catalog.environment import LmdbError
 from sos.catalog.model import NodeId
 from sos.checksum import crc64nvme
 from sos.child import child_command
+from sos.disk import write_all
 from sos.errors import Unavailable
 from sos.failpoints import hit
 from sos.limits import (
@@ -214,7 +215,7 @@ class SnapshotFetcher:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
                     async for piece, _ in answer.body():
-                        await asyncio.to_thread(_write, descriptor, piece, offset)
+                        await asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         offset += len(piece)
                         hit("resync.catalog.half")
             except NotHere as error:
@@ -256,12 +257,6 @@ async def verify_in_child(path: Path) -> None:
         )
         log.error("snapshot.copy.damaged", why=reason)
         raise Unavailable(f"the copy is damaged: {reason}")
-
-
-def _write(descriptor: int, piece: memoryview, offset: int) -> None:
-    while len(piece):
-        written = os.pwrite(descriptor, piece, offset)
-        piece, offset = piece[written:], offset + written
 
 
 def _check_space(directory: Path, needed_bytes: int) -> None:

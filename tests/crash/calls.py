@@ -22,9 +22,11 @@ from tests.crash.uploads import upload
 from tests.faults.simdisk import ANY_CHANGE
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
+from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
 
 KINDS: Final = ("kill", "power", "eio", "enospc")
+WRITE_KINDS: Final = ("short", "eagain")  # these count the writes alone
 _NEVER: Final = 1 << 40
 _WHOLE_S: Final = 90.0
 _HEADERS: Final = StoredHeaders()
@@ -49,6 +51,8 @@ class Run:
         self.cluster = Cluster(seed, nodes=path.nodes)
         self.machine = self.cluster.machines[path.node]
         self.stored: dict[str, str] = {}  # key -> ETag of what was acknowledged, "" for a delete
+        self.asked: Machine | None = None  # None: the last one that serves
+        self.answered_at = 0.0  # when ``ask`` had its last answer, in virtual seconds
         self._number = 0
 
     def begin(self) -> None:
@@ -66,12 +70,19 @@ class Run:
     def ask(self, ask: Callable[[UseCases], Any]) -> Any:
         """The answer of a gateway, whichever is there; an exception, or None if it died, is one too."""
         self.until(lambda: bool(self.cluster.serving()))
-        gateway = self.cluster.serving()[-1]
-        answers = self.cluster.call(ask, gateway)
+        gateway = self.cluster.serving()[-1] if self.asked is None else self.asked.gateways[0]
+
+        async def timed(cases: UseCases) -> Any:
+            answer = await ask(cases)
+            self.answered_at = self.cluster.world.now
+            return answer
+
+        answers = self.cluster.call(timed, gateway)
         self.until(lambda: bool(answers) or gateway.loop.is_dead)
         return answers[0] if answers else None
 
-    def put(self, key: str, size: int) -> None:
+    def put(self, key: str, size: int) -> Any:
+        """Returns: as ``ask``."""
         self._number += 1
         data = body_of(self._number, size)
         request = PutRequest(target=_target(key), headers=_HEADERS)
@@ -80,6 +91,16 @@ class Run:
         self.stored.pop(key, None)  # unknown, unless it was acknowledged
         if getattr(answer, "etag", None) is not None:
             self.stored[key] = etag_of(data)
+        return answer
+
+    def roles(self) -> tuple[Machine, Machine, Machine]:
+        """The leader of three, and the others, once all of them have the blob of the key "before"."""
+        self.put("before", 20_000)
+        self.until(self.cluster.is_whole)
+        leader = self.cluster.leader()
+        assert leader is not None
+        one, two = (machine for machine in self.cluster.machines.values() if machine is not leader)
+        return leader, one, two
 
     def delete(self, key: str) -> None:
         answer = self.ask(lambda cases: cases.objects.delete(_target(key), WriteCondition()))
@@ -95,6 +116,15 @@ class Run:
                 self.until(self.cluster.is_whole)
                 got = self.ask(partial(_read, key))
             assert got == etag, f"P1: {key} is {got!r}, {etag or 'a delete'} was acknowledged"
+
+    def check_everywhere(self) -> None:
+        """Once all are whole, everything acknowledged is read through each gateway."""
+        self.until(self.cluster.is_whole)
+        for gateway in self.cluster.serving():
+            for key, etag in self.stored.items():
+                answers = self.cluster.call(partial(_read, key), gateway)
+                self.until(partial(bool, answers))
+                assert answers == [etag], f"{key} at {gateway.machine.name}"
 
 
 async def _read(key: str, cases: UseCases) -> str | Rejection:
@@ -188,8 +218,8 @@ PATHS: Final = {
 }
 
 
-def run_path(name: str, call: int, kind: str) -> list[str]:
-    """Run a path; its ``call``-th change of the node's disk fails as ``kind`` says. Returns: the file of each change.
+def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
+    """Run a path; its ``call``-th change of the node's disk fails as ``kind`` says. Returns: each change, and its file.
 
     Raises: AssertionError (also a Violation): a promise was broken, or the cluster did not come back.
     """
@@ -207,29 +237,35 @@ def run_path(name: str, call: int, kind: str) -> list[str]:
                 run.cluster.start()
             path.act(run)
             run.until(run.cluster.is_whole)
-            files = changed[:]
+            changes = changed[:]
             run.check()
             assert call == _NEVER or has_struck(), "the fault did not strike"
         finally:
             run.cluster.close()
-    return files
+    return changes
 
 
 def _arm(run: Run, call: int, kind: str) -> Callable[[], bool]:
     """Returns: what tells whether the fault has struck."""
     machine = run.machine
-    if kind in ("eio", "enospc"):
-        fault = machine.disk.fail(ANY_CHANGE, call, kind)
+    if kind not in ("kill", "power"):
+        fault = machine.disk.fail("pwrite" if kind in WRITE_KINDS else ANY_CHANGE, call, kind)
         machine.io_errors.append(fault)
         return lambda: fault.hits > 0
     machine.crash_in, machine.crash_takes_power = call, kind == "power"
     return lambda: run.cluster.world.counts["crash_inside"] > 0
 
 
+def writes(name: str) -> range:
+    """The calls of a path for ``WRITE_KINDS``: all."""
+    operations = [operation for operation, _ in run_path(name, _NEVER, "kill")]
+    return range(1, 1 + operations.count("pwrite"))
+
+
 def sample(name: str, every: int) -> list[int]:
     """The calls of a path to try: all, but of the loops over the 256 directories of blobs the ends and each ``every``-th turn."""
     left_out = frozenset(FAN_OUT) - {*FAN_OUT[::every], FAN_OUT[-1]}
-    files = [file.rpartition("/")[2] for file in run_path(name, _NEVER, "kill")]
+    files = [file.rpartition("/")[2] for _, file in run_path(name, _NEVER, "kill")]
     return [
         at + 1
         for at, file in enumerate(files)

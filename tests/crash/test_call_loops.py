@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.crash.calls import KINDS, PATHS, Run, run_path, sample
+from tests.crash.calls import KINDS, PATHS, WRITE_KINDS, Run, run_path, sample, writes
 from tests.sim.nodes.schedule import listening
 
 
@@ -20,6 +20,16 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
     assert len(calls) >= 8
     for call in calls:
         run_path(path, call, kind)
+
+
+@pytest.mark.parametrize("kind", WRITE_KINDS)
+def test_nothing_is_lost_whichever_write_is_left_unfinished(kind: str) -> None:
+    """P1 P19; scenario 43: each write of a PUT finds room for a half, or is told to come again (EAGAIN)."""
+    calls = writes("put")
+
+    assert len(calls) >= 4
+    for call in calls:
+        run_path("put", call, kind)
 
 
 @pytest.mark.parametrize("call", ["rename", "unlink"])

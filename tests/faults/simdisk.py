@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from sos.disk import FileIdentity, lock_is_held, sync_failed
+from sos.disk import FileIdentity, lock_is_held, sync_failed, write_all
 from sos.errors import DiskFull
 
 SECTOR_BYTES = 512
@@ -150,7 +150,7 @@ class NameChange:
 class PlannedFault:
     operation: str
     nth: int
-    kind: str  # "eio", "enospc" or "short"
+    kind: str  # "eio", "eagain", "enospc", or "short": half of it, then no space
     part: str
     hits: int = 0
 
@@ -176,9 +176,16 @@ class SimFile:
                 self._inode.change(Write(offset, half))
             self._disk.done()
             raise DiskFull(errno.ENOSPC, "simulated short write", self._path)
-        if len(data):
-            self._inode.change(Write(offset, bytes(data)))
+        write_all(SimFile._take, self, data, offset)
         self._disk.done()
+
+    def _take(self, data: bytes | bytearray | memoryview, offset: int) -> int:
+        """The system call: how many bytes it took."""
+        count = self._disk.takes(len(data))
+        if count:
+            self._inode.change(Write(offset, bytes(data[:count])))
+            self._disk.written[self._path] += count
+        return count
 
     def pread(self, count: int, offset: int) -> bytes:
         self._check()
@@ -262,11 +269,15 @@ class SimDisk:
         self.pending: list[NameChange] = []
         self.locked: set[str] = set()
         self.calls: Counter[str] = Counter()
+        self.written: Counter[str] = Counter()  # bytes, by the path that a file was opened by
         self.planned: list[PlannedFault] = []
-        self.changed: list[str] | None = None  # if a list: the path of each change, failed ones too
+        # If a list: operation and path of each change, failed ones too.
+        self.changed: list[tuple[str, str]] | None = None
         self.is_full = False  # no new names and blocks; what a file has already can be written
         self.ignore_syncs = False  # what eatmydata does: durability tests must then fail
         self.stale_cache = False
+        # How many of so many bytes one call of a write takes. None at all: a signal came first, and Python calls again.
+        self.takes: Callable[[int], int] = lambda count: count
         self.on_change: Callable[[], None] | None = None
         self._inodes_made = 0
         self._listings: dict[str, list[str]] | None = None  # by directory, while no name changes
@@ -366,7 +377,7 @@ class SimDisk:
     # --- what a test does to it ---------------------------------------------------------------
     def fail(self, operation: str, nth: int, kind: str, *, part: str = "") -> PlannedFault:
         """Fail the ``nth`` call (1 is the next) of ``operation`` on a path that contains ``part``."""
-        assert kind in {"eio", "enospc", "short"}
+        assert kind in {"eio", "eagain", "enospc", "short"}
         fault = PlannedFault(operation, nth, kind, part)
         self.planned.append(fault)
         return fault
@@ -460,6 +471,7 @@ class SimDisk:
         ]
         other.locked = set(self.locked)
         other.calls = self.calls.copy()
+        other.written = Counter()
         other.planned = [copy.copy(fault) for fault in self.planned]
         return other
 
@@ -472,7 +484,7 @@ class SimDisk:
         self.calls[operation] += 1
         is_change = operation not in _READING
         if is_change and self.changed is not None:
-            self.changed.append(path)
+            self.changed.append((operation, path))
         if self.is_full and operation in {"create", "mkdir"}:
             raise DiskFull(errno.ENOSPC, "simulated", path)
         for fault in self.planned:
@@ -486,6 +498,8 @@ class SimDisk:
                     raise DiskFull(errno.ENOSPC, "simulated", path)
                 if fault.kind == "eio":
                     raise OSError(errno.EIO, "simulated", path)
+                if fault.kind == "eagain":
+                    raise OSError(errno.EAGAIN, "simulated", path)
                 return fault.kind
         return None
 

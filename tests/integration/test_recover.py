@@ -111,7 +111,7 @@ def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
 def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
     """3.7; P1: two of three lose nothing and wait for each other; the last one serves all that it holds.
 
-    Who stayed behind ends, and comes back by `sos rejoin` and `sos member add`.
+    Who stayed behind ends, and comes back by `sos rejoin`; `sos member add` waits for that.
     """
     with Cluster(tmp_path) as cluster:
         cluster.start()
@@ -159,9 +159,9 @@ def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
         code, text = _sos_by_root(first, "rejoin", "--yes")
         assert (code, text.count("\n")) == (0, 1), text
         cluster.start_node(first)
+        cluster.wait_ready([first])
         admin = ("--admin", f"127.0.0.1:{second.admin_port}", "--data", str(second.data))
         code, text = _sos("member", "add", f"n1=127.0.0.1:{first.node_port}", *admin)
         assert code == 0, text
-        cluster.wait_ready([first])
         for key, body in {**OBJECTS, "after": b"recovered"}.items():
             assert get(first, key).body == body

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from sos.errors import EXIT_DISK
 from tests.compat.raw import Credentials, Mode, RawClient
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
 from tests.integration.stores import MIB, content, get_settled
@@ -98,6 +99,28 @@ def test_sigterm_lets_requests_end_and_cuts_off_the_endless(tmp_path: Path) -> N
         cluster.start()
         assert get_settled(node, "good").body == BODY
         assert get_settled(node, "endless").status == 404
+
+
+def test_an_io_error_during_the_drain_is_not_forgotten(tmp_path: Path) -> None:
+    """Scenario 40; P19: the node ended with 0, and so its next start did not scrub."""
+    with Cluster(tmp_path, count=1) as cluster:
+        gate = tmp_path / "gate"
+        cluster.nodes[0].environment["SOS_FAILPOINTS"] = f"put.spool.written=eio@{gate}"
+        node = _started(cluster)
+        assert node.process is not None
+        upload, rest = _begin_upload(node, "struck")
+        with upload:
+            cluster.wait(lambda: _has_temporary_files(node), "the upload is under way")
+            node.process.terminate()
+            cluster.wait(lambda: _is_refused(node), "it drains", deadline_s=5)
+            gate.touch()
+
+            upload.send(rest)
+
+            code = node.process.wait(timeout=DRAIN_S + 5)
+        node.process = None
+        assert code == EXIT_DISK
+        assert (node.data / "blobs" / "disk-errors").exists()
 
 
 def test_ctrl_c_twice_ends_the_drain(tmp_path: Path) -> None:

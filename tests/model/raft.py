@@ -30,11 +30,12 @@ Listed = frozenset[Who]
 
 
 class Entry(NamedTuple):
-    """``listed`` and ``leaving``: of an entry that holds a member list. ``write``: of one that a client was promised."""
+    """``listed``, ``leaving`` and ``moved``: of an entry that holds a member list. ``write``: of one that a client was promised."""
 
     term: int
     listed: Listed | None = None
     leaving: Listed = frozenset()
+    moved: Listed = frozenset()
     write: int = 0
 
 
@@ -110,6 +111,11 @@ def commit_index(rules: Raft, world: World, place: int) -> int:
 
 def with_node(world: World, place: int, node: Node) -> World:
     return world._replace(nodes=(*world.nodes[:place], node, *world.nodes[place + 1 :]))
+
+
+def wiped(world: World, place: int) -> Move:
+    after = with_node(world, place, Node(world.nodes[place].incarnation + 1))
+    return f"n{place} is wiped", after._replace(wipes_left=world.wipes_left - 1), ""
 
 
 def log_end(log: tuple[Entry, ...]) -> tuple[int, int]:
@@ -200,24 +206,30 @@ def parse_node(node: str) -> Who:
     return int(name[1:]), int(incarnation, 16)
 
 
-def address_of(place: int) -> str:
-    return f"10.0.0.{place}:7000"
+def address_of(place: int, *, is_moved: bool = False) -> str:
+    return f"10.0.{int(is_moved)}.{place}:7000"
 
 
 @cache
-def member_list(listed: Listed, leaving: Listed = frozenset()) -> MemberList:
+def member_list(
+    listed: Listed, leaving: Listed = frozenset(), moved: Listed = frozenset()
+) -> MemberList:
     rows = [
-        Member(node=node_id(who), address=address_of(who[0]), leaving=who in leaving)
+        Member(
+            node=node_id(who),
+            address=address_of(who[0], is_moved=who in moved),
+            leaving=who in leaving,
+        )
         for who in listed
     ]
     return MemberList(members=tuple(sorted(rows, key=lambda row: row.node)))
 
 
 @cache
-def newcomer(who: Who, *, asks: bool) -> Newcomer:
+def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> Newcomer:
     return Newcomer(
         node=node_id(who),
-        address=address_of(who[0]),
+        address=address_of(who[0], is_moved=is_moved),
         blob_address="",
         s3_address="",
         asks=asks,

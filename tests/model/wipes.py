@@ -40,6 +40,7 @@ from tests.model.raft import (
     parse_node,
     replicate,
     who_is,
+    wiped,
     with_node,
 )
 
@@ -156,9 +157,7 @@ def _wipes(rules: Rules, world: World, place: int) -> Iterator[Move]:
     listed = listed_in(rules, world.committed)
     is_calm = all(who_is(world, other) in listed for other in rules.places)
     if world.wipes_left and (is_calm or rules.two_wipes_at_once):
-        incarnation = world.nodes[place].incarnation + 1
-        after = with_node(world, place, Node(incarnation))
-        yield f"n{place} is wiped", after._replace(wipes_left=world.wipes_left - 1), ""
+        yield wiped(world, place)
 
 
 def _comes_back(rules: Rules, world: World) -> bool:

@@ -120,9 +120,9 @@ MUTANTS: Final = (
         "crash/test_call_loops.py::test_a_coordinator_loses_power_ahead_of_slow_replicas",
         more=(
             Edit(  # what gateways are told, and wait for
-                file="sos/core/members.py",
-                find="    return max(1, min(members.majority, staying))\n",
-                put="    return max(1, min(1, staying))\n",
+                file="sos/raft/members.py",
+                find="        return max(1, min(self.majority, staying))\n",
+                put="        return max(1, min(1, staying))\n",
             ),
         ),
     ),

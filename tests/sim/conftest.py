@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -19,3 +20,19 @@ def run() -> Iterator[Run]:
         run.begin()
         run.cluster.keep_up(lambda: 0.2)
         yield run
+
+
+@pytest.fixture
+def free_bytes(run: Run, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
+    """By name of a machine: what its file system says is free, whatever is written. The reserve is 1 MiB."""
+    statvfs, home, free = os.statvfs, f"{run.cluster.home}/", dict[str, int]()
+
+    def told(path: str | os.PathLike[str]) -> os.statvfs_result:
+        real, name = statvfs(path), str(path).removeprefix(home).partition("/")[0]
+        if name not in free:
+            return real
+        blocks = free[name] // real.f_frsize
+        return os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
+
+    monkeypatch.setattr(os, "statvfs", told)
+    return free

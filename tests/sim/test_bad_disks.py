@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -28,7 +29,8 @@ from sos.service.requests import PutRequest
 from sos.service.storing import BodyStore
 from tests.crash.calls import PATHS, Run, _read, _target
 from tests.faults.simdisk import SimDisk
-from tests.sim.nodes.clients import Body, body_of, etag_of
+from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
+from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
 
@@ -53,16 +55,6 @@ def _is_made_again(run: Run, path: str, sound: bytes) -> bool:
     disk = run.machine.disk
     is_put_away = run.cluster.world.counts["blob.quarantined"] == 1
     return is_put_away and path in disk.durable_names and disk.content(path) == sound
-
-
-def _check_at_every_node(run: Run) -> None:
-    """Everything acknowledged is read through each gateway."""
-    run.until(run.cluster.is_whole)
-    for gateway in run.cluster.serving():
-        for key, etag in run.stored.items():
-            answers = run.cluster.call(partial(_read, key), gateway)
-            run.until(partial(bool, answers))
-            assert answers == [etag], f"{key} at {gateway.machine.name}"
 
 
 # --- blobs --------------------------------------------------------------------------------------------
@@ -108,11 +100,11 @@ def test_a_copy_that_is_cut_or_swapped_is_made_again(run: Run, damage: str) -> N
     assert run.ask(partial(_read, "key")) == run.stored["key"]
 
     run.until(lambda: _is_made_again(run, path, sound))
-    _check_at_every_node(run)
+    run.check_everywhere()
 
 
 def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
-    """Scenario 49; P7: never bytes, and never "no such key"."""
+    """Scenario 49; P7: never bytes, and never "no such key"; the scrub lists it."""
     name = _store(run, "key").removeprefix(run.machine.blobs)
     for machine in run.cluster.machines.values():
         machine.disk.flip_bit(machine.blobs + name, 0)
@@ -120,6 +112,11 @@ def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
     assert isinstance(run.ask(partial(_read, "key")), Corruption)
     run.cluster.world.run_for(3.0)  # whatever is done about it
     assert isinstance(run.ask(partial(_read, "key")), Corruption)
+    assert run.machine.member is not None
+    scrubs = run.machine.member.scrubs
+    run.machine.loops()[0].call_soon(scrubs.start_now)
+    run.until(lambda: bool(scrubs.own().get("damaged_objects")))
+    assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
 
 
 def test_a_holder_that_loses_its_disk_before_the_command_does_not_count(
@@ -153,17 +150,14 @@ def test_a_holder_that_loses_its_disk_before_the_command_does_not_count(
     assert isinstance(answers[0], Stored)
     assert len(blobs) == 2, "it was not written again"
     run.stored["key"] = etag_of(data)
-    _check_at_every_node(run)
+    run.check_everywhere()
 
 
 # --- short writes -------------------------------------------------------------------------------------
 @pytest.mark.parametrize("part", ["/blobs/", ".seg"])
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
 def test_half_a_write_is_never_taken_for_the_whole(run: Run, node: str, part: str) -> None:
-    """Scenario 43; P1, P12: the rest finds no room, in a blob or in the log, whichever node it is.
-
-    A short write that can be finished is never seen here: ``SimDisk`` stands in the place of that loop in ``sos.disk``.
-    """
+    """Scenario 43; P1, P12: the rest finds no room, in a blob or in the log, whichever node it is."""
     machine = run.cluster.machines[node]
     fault = machine.disk.fail("pwrite", 1, "short", part=part)
     machine.io_errors.append(fault)  # a core may end for it
@@ -175,30 +169,46 @@ def test_half_a_write_is_never_taken_for_the_whole(run: Run, node: str, part: st
     assert "later" in run.stored
     run.until(run.cluster.is_whole)
     machine.kill(power=True)
-    _check_at_every_node(run)
+    run.check_everywhere()
     assert not run.cluster.world.counts["blob.quarantined"], "a part of a blob got its name"
 
 
-def test_a_copy_of_the_catalog_is_whole_after_short_writes(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scenario 43; P11: it is written past ``sos.disk``, by a loop of its own."""
-    pwrite, counts = os.pwrite, run.cluster.world.counts
+def test_all_is_whole_when_no_write_is_taken_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Scenario 43; P1, P11: every write of every node is interrupted, before its first byte or after some.
 
-    def write_some(descriptor: int, data: memoryview, offset: int) -> int:
-        run.cluster.world.count("short_write", len(data) > 1000)
-        return pwrite(descriptor, data[:1000], offset)
+    From the first start to a copy of the catalog, whose files are real ones, and a resync.
+    """
+    run = Run(PATHS["install"])
+    world, write, pwrite = run.cluster.world, os.write, os.pwrite
 
-    with monkeypatch.context() as down:
-        down.setattr(run.machine, "start", lambda: None)
+    def takes(count: int) -> int:
+        world.count("short_write")
+        return count if count == 1 else world.disk.randrange(count)
+
+    def some(data: bytes) -> bytes:
+        return data[: takes(len(data))]
+
+    for machine in run.cluster.machines.values():
+        machine.disk.takes = takes
+    monkeypatch.setattr(os, "write", lambda fd, data: write(fd, some(data)))
+    monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, some(data), offset))
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("inline", 300)
+        run.put("blocks", MIB + 1000)
         PATHS["install"].prepare(run)
-    monkeypatch.setattr(os, "pwrite", write_some)
+        run.cluster.keep_up(lambda: 0.2)
+        run.until(run.cluster.is_whole)
+        for machine in run.cluster.machines.values():
+            machine.kill(power=True)
 
-    _check_at_every_node(run)
+        run.check_everywhere()
 
-    assert counts["short_write"]
-    assert counts["core.snapshot.installed install"]
-    assert not counts["snapshot.fetch.resumed"]
+    assert len(run.stored) == 5
+    assert world.counts["short_write"] > 1000
+    assert world.counts["core.snapshot.installed install"]
+    assert not world.counts["snapshot.fetch.resumed"]
+    assert not world.counts["blob.quarantined"]
 
 
 # --- catalog and vote ---------------------------------------------------------------------------------
@@ -207,17 +217,38 @@ def _check_comes_back_empty(run: Run) -> None:
     machine, before = run.machine, run.machine.node_id
     machine.may_be_damaged, run.cluster.watch.is_static = True, False
 
-    _check_at_every_node(run)
+    run.check_everywhere()
 
     assert run.cluster.world.counts[f"exit_{EXIT_DAMAGE}"] == 1
     assert machine.node_id != before
 
 
-@pytest.mark.parametrize("pages", [0, 3])
-def test_a_catalog_that_is_cut_makes_a_new_member(
-    run: Run, pages: int, monkeypatch: pytest.MonkeyPatch
+def _zero_pages(file: Path) -> None:
+    """Both meta pages: others may be free ones."""
+    with file.open("r+b") as opened:
+        opened.write(bytes(2 * 4096))
+
+
+def _flip_row(file: Path) -> None:
+    """One bit of an ETag, in every page that has it."""
+    sound, etag = file.read_bytes(), etag_of(body_of(1, _BLOB_BYTES)).encode()
+    assert etag in sound
+    file.write_bytes(sound.replace(etag, bytes([etag[0] ^ 1]) + etag[1:]))
+
+
+_CATALOG_DAMAGES: Final[dict[str, Callable[[Path], None]]] = {
+    "empty": lambda file: os.truncate(file, 0),
+    "cut": lambda file: os.truncate(file, 3 * 4096),
+    "zeroed": _zero_pages,
+    "flipped": _flip_row,
+}
+
+
+@pytest.mark.parametrize("damage", _CATALOG_DAMAGES)
+def test_a_damaged_catalog_makes_a_new_member(
+    run: Run, damage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 51; P7, P16. A real core probes in a child, which a simulated one has not: here it is the same process."""
+    """Scenarios 50, 51; P7, P16. A real core probes in a child, which a simulated one has not: here it is the same process."""
     open_catalog = start.open_catalog
 
     def open_probed(directory: DataDirectory, *more: Any) -> CatalogStore:
@@ -234,7 +265,7 @@ def test_a_catalog_that_is_cut_makes_a_new_member(
     run.machine.catalog.close()
     (file,) = run.machine.catalog.directory.glob(f"[0-9]*/{DATA_FILE}")
 
-    os.truncate(file, pages * 4096)
+    _CATALOG_DAMAGES[damage](file)
 
     _check_comes_back_empty(run)
 
@@ -269,7 +300,7 @@ def test_an_old_catalog_that_the_log_reaches_catches_up(run: Run) -> None:
     before = run.machine.node_id
     _put_back_catalog(run, writes=1)
 
-    _check_at_every_node(run)
+    run.check_everywhere()
 
     assert run.machine.node_id == before
 

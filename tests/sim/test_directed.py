@@ -136,9 +136,9 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
     request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
     world, disk = run.cluster.world, run.machine.disk
     copied = run.cluster.call(lambda cases: cases.objects.copy(request), run.machine.gateways[0])
-    disk.changed = changed = list[str]()
+    disk.changed = changed = list[tuple[str, str]]()
     assert world.wait_for(
-        lambda: any("/blobs/tmp/" in path for path in changed), 5.0, step_s=0.0001
+        lambda: any("/blobs/tmp/" in path for _, path in changed), 5.0, step_s=0.0001
     )
     run.machine.gateways[0].loop.pause()  # it writes the old bytes anew
     stored = run.cluster.call(partial(_put, new), run.cluster.serving()[0])

@@ -61,33 +61,9 @@ class _Bed:
         self.wait(lambda: bool(answers))
         return answers[0]
 
-    def member(self, action: str, *, name: str = "", **more: Any) -> dict[str, Any]:
-        """What the leader says of a change, as `sos member` asks for it."""
-        answers: list[dict[str, Any]] = []
-        leader = self.cluster.leader()
-        assert leader is not None
-        assert leader.core is not None
-        assert leader.member is not None
-        loop, requests = leader.core.loop, leader.member.change_requests
-
-        async def run() -> None:
-            answers.append(
-                await requests.ask({"action": action, "name": name or self.away.name, **more})
-            )
-
-        loop.call_soon(lambda: loop.create_task(run()))
-        self.wait(lambda: bool(answers))
-        return answers[0]
-
-    def until(self, state: str, action: str, **more: Any) -> dict[str, Any]:
+    def until(self, state: str, action: str, *, name: str = "", **more: Any) -> dict[str, Any]:
         """Repeat a command as `sos member` does, until it ends with ``state``."""
-        said: dict[str, Any] = {}
-
-        def ended() -> bool:
-            said.update(self.member(action, **more))
-            return bool(said["state"] != "working")
-
-        assert self.cluster.world.wait_for(ended, 3 * _PATIENCE_S, step_s=0.5), said
+        said = self.cluster.change({"action": action, "name": name or self.away.name, **more})
         assert said["state"] == state, said
         return said
 
@@ -113,12 +89,6 @@ class _Bed:
 
     def wait(self, condition: Callable[[], bool]) -> None:
         assert self.cluster.world.wait_for(condition, _PATIENCE_S), self.cluster.standing()
-
-    def names(self) -> set[str]:
-        leader = self.cluster.leader()
-        assert leader is not None
-        assert leader.member is not None
-        return {member.name for member in leader.member.raft.members.members}
 
 
 def _copies(machine: Machine) -> list[str]:
@@ -148,13 +118,13 @@ def test_a_restart_is_no_removal() -> None:
     with _bed(1) as bed:
         said = bed.until("refused", "remove")
         assert "1 blobs are only on n1, which cannot be reached: start it;" in said["reason"]
-        assert bed.names() == {"n1", "n2", "n3"}
+        assert bed.cluster.listed() == {"n1", "n2", "n3"}
 
         bed.away.start()
         bed.wait(bed.cluster.is_serving)
         bed.until("done", "remove")
 
-        assert bed.names() == {"n2", "n3"}
+        assert bed.cluster.listed() == {"n2", "n3"}
         bed.check_read()
 
 
@@ -170,10 +140,10 @@ def test_who_dies_while_it_leaves_is_waited_for() -> None:
         leader.member.raft.transfer_leadership()
         bed.wait(lambda: bed.cluster.leader() not in (None, leader))
         bed.cluster.world.run_for(_PATIENCE_S)
-        assert bed.names() == {"n1", "n2", "n3"}
+        assert bed.cluster.listed() == {"n1", "n2", "n3"}
 
         bed.away.start()
-        bed.wait(lambda: bed.cluster.leader() is not None and bed.names() == {"n2", "n3"})
+        bed.wait(lambda: bed.cluster.listed() == {"n2", "n3"})
 
         bed.check_read()
 
@@ -183,7 +153,7 @@ def test_a_person_gives_up_what_is_lost() -> None:
     with _bed(3) as bed:
         assert "`--lost 1`" in bed.until("refused", "remove")["reason"]
         bed.until("done", "remove", lost=1)
-        assert bed.names() == {"n2", "n3"}
+        assert bed.cluster.listed() == {"n2", "n3"}
 
         bed.away.wipe()
         bed.away.is_leaving = False
@@ -191,7 +161,7 @@ def test_a_person_gives_up_what_is_lost() -> None:
         address = str(bed.away.config.node.address)
         bed.until("done", "add", address=address)
         bed.until("done", "remove")
-        assert bed.names() == {"n2", "n3"}, "what nobody has is in nobody's way"
+        assert bed.cluster.listed() == {"n2", "n3"}, "what nobody has is in nobody's way"
 
 
 def test_others_leave_while_the_only_holder_is_away() -> None:
@@ -200,7 +170,7 @@ def test_others_leave_while_the_only_holder_is_away() -> None:
         other = bed.staying.pop()
         other.is_leaving = True
         bed.until("done", "remove", name=other.name)
-        assert bed.names() == {"n1", "n2", "n3", "n4"}
+        assert bed.cluster.listed() == {"n1", "n2", "n3", "n4"}
 
         bed.away.is_leaving = False
         bed.away.start()
@@ -235,7 +205,7 @@ def test_nobody_leaves_before_what_a_comparison_found_is_seen() -> None:
         assert bed.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)
         member.driver.update(member_views(member))
 
-        bed.wait(lambda: bed.names() == {heir.name})
+        bed.wait(lambda: bed.cluster.listed() == {heir.name})
         bed.check_read()
 
 
@@ -256,6 +226,6 @@ def test_a_leaving_member_that_was_renewed_gives_back_what_it_kept() -> None:
         bed.wait(bed.cluster.is_whole)
         bed.until("done", "remove")
 
-        assert bed.names() == {"n2", "n3"}
+        assert bed.cluster.listed() == {"n2", "n3"}
         for machine in bed.staying:
             assert all(path in machine.disk.durable_names for path in _copies(machine))

@@ -18,7 +18,7 @@ SOME_SEEDS = 6
 
 @pytest.mark.timeout(SECONDS + 120)
 def test_a_lost_disk_costs_nothing() -> None:
-    """P1 P8 P9 P12 P16; scenarios 54 to 58: three and five engines, one disk lost at a time, again and again."""
+    """P1 P8 P9 P12 P16; scenario 54: three and five engines, one disk lost at a time, again and again."""
     stop = time.monotonic() + SECONDS
     counts: Counter[str] = Counter()
     seed = FIRST

@@ -101,7 +101,7 @@ SECOND = "with the newcomer"
         (_situation(TWO, _newcomer("c", asks=True), removals=(LEFT,)), SECOND),
         (_situation(TWO, _newcomer("d", asks=True), match=3), "3 of 100"),
         (_situation(TWO, _newcomer("d", address="b:9300", asks=True)), "is that of b"),
-        (_situation(THREE, _newcomer("d", asks=True), connected="a"), "b, c can be reached"),
+        (_situation(THREE, _newcomer("d", asks=True), connected="a"), "b, c cannot be reached"),
     ],
     ids=range(25),
 )

@@ -161,7 +161,7 @@ def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
 def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 43: no simulation runs this loop, the simulated disk stands in its place."""
+    """Scenario 43."""
     pwrite = os.pwrite
     monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, data[:3], offset))
     file = SystemDisk().create(str(tmp_path / "a"))

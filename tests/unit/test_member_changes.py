@@ -19,7 +19,6 @@ from sos.core.change_rules import judge
 from sos.core.change_words import Action, BadChange, Change, ChangeState, parse_change
 from sos.core.changes import Changes
 from sos.core.leaving import holds_all_before
-from sos.core.members import blob_quorum
 from sos.core.newcomers import Newcomer
 from sos.core.places import misplaced, moved
 from sos.raft.members import Member, MemberList
@@ -401,6 +400,27 @@ def test_replace_adds_before_it_removes() -> None:
     assert judge(change, over).answer.state is ChangeState.DONE
 
 
+def test_a_wrong_address_removes_nobody() -> None:
+    """The old one is gone for long and the new one votes: it was removed first, and the slip was told after that."""
+    here = frozenset(map(_node, ("n1", "n2", "n4")))
+    now: dict[str, Any] = {"connected": here, "unreachable_s": {_node("n3"): 61.0}}
+    change = replace(_replace("n3", "n4"), address="10.0.0.44:7000")
+
+    verdict = judge(change, _situation("n1", "n2", "n3", "n4", **now))
+
+    assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
+
+
+def test_who_is_between_its_two_entries_can_be_replaced() -> None:
+    """It lost its disk, and died again: it is in no list, and is no unknown member."""
+    lost = (Removal(node=_node("n3"), leaving=False),)
+    between = _situation("n1", "n2", removals=lost, **_newcomer("n4"))
+    assert _proposed(_replace("n3", "n4"), between) == _list("n1", "n2", "n4")
+    answer = judge(_replace("n3", "n4"), _situation("n1", "n2", "n4", removals=lost)).answer
+    assert answer.state is ChangeState.DONE
+    assert "n3 lost its disk, and started again it comes back" in answer.reason
+
+
 def test_a_new_machine_at_the_old_address_is_told_its_two_ways() -> None:
     """Two members cannot have one address, also for a moment; that alone helps nobody."""
     change = replace(_replace("n3", "n4"), address=_member("n3").address)
@@ -673,7 +693,7 @@ def test_gateways_ask_for_the_quorum_that_apply_demands(count: int) -> None:
             )
             for row in rows
         )
-        assert blob_quorum(MemberList(members=rows)) == write_quorum(listed)
+        assert MemberList(members=rows).blob_quorum == write_quorum(listed)
 
 
 class _Owed:

@@ -17,7 +17,7 @@ from typing import Final
 import pytest
 
 from tests.model import changes, wipes
-from tests.model.changes import TOO_FEW, add, exchange, remove
+from tests.model.changes import TOO_FEW, add, exchange, move, remove
 from tests.model.raft import BLOCKED, DIFFER, LACKS, TWO_LEADERS
 
 _LOST: Final = {LACKS, DIFFER, TWO_LEADERS}
@@ -62,6 +62,10 @@ ONE_AND_TWO: Final = changes.Rules(
     wishes=(add(1), remove(0), remove(1)), places=(0,), nodes=2, holders=(0,), lists=4, terms=3
 )
 TWO_ADDED: Final = changes.Rules(wishes=(add(3), add(4)), nodes=5, lists=2)
+MOVED: Final = changes.Rules(wishes=(move(1),), nodes=3, wiped=(0, 1, 2))
+REMOVE_AND_WIPE: Final = changes.Rules(wishes=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
+REPLACE_AND_WIPE: Final = replace(REPLACE, wiped=(0, 1, 2, 3), lists=5, terms=1)
+ADD_AND_WIPE: Final = changes.Rules(wishes=(add(3),), wiped=(0, 1, 2, 3))
 # Majorities of two lists that each add one can miss each other only from an even number of members on.
 TWO_LEAD: Final = changes.Rules(
     wishes=(add(4), add(5)),
@@ -81,8 +85,12 @@ TWO_LEAD: Final = changes.Rules(
         (WRITTEN, {(1, 2)}),
         (AT_ODDS, {(0, 1, 2, 3), (1, 2)}),
         (ONE_AND_TWO, {(0,), (1,)}),
+        (MOVED, {(0, 1), (0, 2), (1, 2), (0, 1, 2)}),
+        (REMOVE_AND_WIPE, {(0, 2), (1, 2)}),
+        (REPLACE_AND_WIPE, {(0, 1, 3), (1, 2, 3)}),
     ],
-    ids=["replace", "replace twice", "a blob written meanwhile", "wishes at odds", "one and two members"],
+    ids=["replace", "replace twice", "a blob written meanwhile", "wishes at odds", "one and two members",
+         "a move and a wipe", "a removal and a wipe", "a replacement and a wipe"],
 )  # fmt: skip
 def test_a_change_of_members_loses_nothing_and_blocks_nothing(
     rules: changes.Rules, reached: set[tuple[int, ...]]
@@ -97,13 +105,14 @@ def test_a_change_of_members_loses_nothing_and_blocks_nothing(
 @pytest.mark.parametrize(
     ("rules", "wrong"),
     [
-        (replace(TWO_LEAD, before_own_term=True), _LOST),
+        (replace(TWO_LEAD, before_own_term=True, learners_at_once=True), _LOST),
         (replace(TWO_ADDED, before_last_list=True), _LOST),
         (replace(TWICE, blobs_not_awaited=True), {TOO_FEW}),
         (replace(WRITTEN, leaving_counted=True), {TOO_FEW}),
         (replace(REPLACE, never_hands_over=True), _BLOCKED),
+        (replace(ADD_AND_WIPE, learners_at_once=True), _BLOCKED),
     ],
-    ids=["before the own term", "before the last list", "blobs not awaited", "leaving counted", "no hand-over"],
+    ids=["before the own term", "before the last list", "blobs not awaited", "leaving counted", "no hand-over", "learners at once"],
 )  # fmt: skip
 def test_without_a_rule_of_changes_the_search_finds_what_it_prevents(
     rules: changes.Rules, wrong: set[str]
@@ -133,6 +142,9 @@ def _search_further(seconds_max: float) -> None:
         "replace in three terms": replace(REPLACE, terms=3),
         "replace, and a blob written meanwhile": replace(REPLACE, holders=()),
         "replace twice in two terms": replace(TWICE, terms=2),
+        "one is added, one is wiped": ADD_AND_WIPE,
+        "replace and a wipe in two terms": replace(REPLACE_AND_WIPE, terms=2),
+        "replace, a wipe, and a blob written meanwhile": replace(REPLACE_AND_WIPE, holders=()),
         "two are added": TWO_ADDED,
         "two leaders add one each": TWO_LEAD,
         "more wishes at odds": replace(AT_ODDS, wishes=(*AT_ODDS.wishes, remove(1)), lists=4),

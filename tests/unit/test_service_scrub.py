@@ -166,6 +166,7 @@ class Bed:
 
     def repair(self, name: BlobId) -> None:
         """What the report of the loss and the resync after it bring about."""
+        self.drop_holder(name)
         asyncio.get_running_loop().create_task(
             self.store(int.from_bytes(name), len(self.bodies[name]))
         )
@@ -222,6 +223,32 @@ def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None
         expected = Expected(blob_id=name, size_bytes=row.size_bytes, crc64=row.crc64)
         checked = check_replica(SystemDisk(), str(bed.directory), expected)
         assert checked.state is State.SOUND
+
+
+@pytest.mark.parametrize("is_gone", [False, True], ids=["rotten", "gone"])
+def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: bool) -> None:
+    """Scenario 47: the catalog went on counting it, and every later pass took it for one that is reported already."""
+
+    repairs: list[asyncio.Task[None]] = []
+
+    async def repair_badly() -> None:
+        bed.drop_holder(blob(1))
+        await bed.store(1, 20 * KIB)
+        if is_gone:
+            bed.path(1).unlink()
+        else:
+            _flip(bed.path(1), 100)
+        bed.on_lost = bed.repair
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        _flip(bed.path(1), 100)
+        bed.on_lost = lambda _: repairs.append(asyncio.create_task(repair_badly()))
+        return await bed.make(repair_s_max=5.0).run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["unrepaired"]) == (1, 0)
 
 
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:

@@ -6,6 +6,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +25,8 @@ from tests.sim.world import World
 
 ACCESS_KEY: Final = "AKROOT"
 _LOOK_S: Final = 0.1
+_ASK_S: Final = 0.5
+_ANSWER_S: Final = 4.0
 _SMALL: Final = TestConfig(
     enabled=True,
     orphan_age_s=20.0,
@@ -36,17 +39,27 @@ _SMALL: Final = TestConfig(
 )
 
 
-def node_config(data: str, name: str, *, nodes: int = 3, gateways: int = 1) -> Config:
-    """As `sos serve` has it; the journal so small that members need copies of the catalog."""
+def node_config(
+    data: str, name: str, *, nodes: int = 3, gateways: int = 1, joins_at: str = ""
+) -> Config:
+    """As `sos serve` has it; the journal so small that members need copies of the catalog.
+
+    ``joins_at``: the host of a node that is not among the seeds, or no longer where they have it.
+    """
     hosts = {f"n{i}": f"10.0.0.{i}" for i in range(1, nodes + 1)}
+    host = joins_at or hosts[name]
     flags = {
         "data": data,
         "name": name,
-        "seeds": ",".join(f"{one}={host}:9300" for one, host in hosts.items()),
         "gateways": str(gateways),
-        "s3": f"{hosts[name]}:9000",
-        "admin": f"{hosts[name]}:9400",
+        "s3": f"{host}:9000",
+        "admin": f"{host}:9400",
     }
+    if joins_at:
+        flags["join"] = ",".join(f"{at}:9300" for one, at in hosts.items() if one != name)
+        flags |= {"listen": f"{host}:9300", "membership-admit": "manual"}
+    else:
+        flags["seeds"] = ",".join(f"{one}={at}:9300" for one, at in hosts.items())
     secrets = {
         "SOS_ROOT_ACCESS_KEY": ACCESS_KEY,
         "SOS_ROOT_SECRET_KEY": "secret" * 4,
@@ -79,6 +92,29 @@ class Cluster:
             for name in (f"n{i}" for i in range(1, nodes + 1))
         }
         self.watch.machines = self.machines
+        self._founders = nodes
+
+    def config_at(self, name: str, host: str) -> Config:
+        """Of a node that is started at ``host`` with `--join`, and waits for `sos member`."""
+        return node_config(str(self.home / name), name, nodes=self._founders, joins_at=host)
+
+    def add(self, name: str, host: str) -> Machine:
+        """One more machine, not started yet."""
+        self.watch.is_static = False
+        machine = self.machines[name] = self.machine_type(
+            world=self.world,
+            streams=self.streams,
+            config=self.config_at(name, host),
+            watcher=self.watch,
+        )
+        return machine
+
+    def retire(self, machine: Machine) -> None:
+        """It is switched off, and nobody starts it again or waits for it."""
+        self.watch.is_static = False
+        machine.kill()
+        machine.catalog.close()
+        del self.machines[machine.name]
 
     # --- handles ----------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -105,6 +141,38 @@ class Cluster:
         gateway.loop.call_soon(lambda: gateway.loop.create_task(run()))
         return answers
 
+    def ask_change(self, document: dict[str, Any]) -> list[dict[str, Any]]:
+        """Ask whoever leads for a change of members, once; the list has the answer when there is one."""
+        answers: list[dict[str, Any]] = []
+        leader = self.leader()
+        if leader is None or leader.core is None or leader.member is None:
+            return answers
+        loop, requests = leader.core.loop, leader.member.change_requests
+
+        async def run() -> None:
+            answers.append(await requests.ask(document))
+
+        loop.call_soon(lambda: loop.create_task(run()))
+        return answers
+
+    def change(self, document: dict[str, Any], seconds: float = 180.0) -> dict[str, Any]:
+        """Ask as `sos member` does, until it is done or refused, or for so long; what was said last."""
+        said: dict[str, Any] = {"state": "unknown"}
+        end = self.world.now + seconds
+        while said["state"] in ("unknown", "working") and self.world.now < end:
+            answers = self.ask_change(document)
+            self.world.run_for(_ASK_S)
+            self.world.wait_for(partial(bool, answers), _ANSWER_S)
+            said = answers[0] if answers else said
+        return said
+
+    def listed(self) -> set[str]:
+        """The names in the leader's list; none without a leader."""
+        leader = self.leader()
+        if leader is None or leader.member is None:
+            return set()
+        return {member.name for member in leader.member.raft.members.members}
+
     def keep_up(self, pause_s: Callable[[], float]) -> None:
         """What starts a node again that ended: systemd, or a person."""
 
@@ -126,7 +194,7 @@ class Cluster:
 
     def _restart(self, machine: Machine) -> None:
         self._starting.discard(machine.name)
-        if not machine.is_up and not machine.gateways:
+        if machine.name in self.machines and not machine.is_up and not machine.gateways:
             machine.start()
 
     def heal(self, names: Collection[str] | None = None) -> None:

@@ -85,13 +85,18 @@ class Machine:
         self.io_errors: list[PlannedFault] = []  # of syncs, whose process has not ended yet
         self.journal: FileJournal | None = None  # also a dead core's: it tells what its disk has
         self._watcher = watcher
-        self._listeners = [
-            streams.listen(self.name, str(config.node.listen)),
-            streams.listen(self.name, str(config.node.blob_listen)),
-        ]
+        self.place(config)
         self._make_disk()
         self.catalog = NodeCatalog(Path(config.node.data) / "catalog")
         self.write_back()
+
+    def place(self, config: Config) -> None:
+        """Its node, which does not run, is started at these addresses from now on."""
+        self.config = config
+        self._listeners = [
+            self.streams.listen(self.name, str(config.node.listen)),
+            self.streams.listen(self.name, str(config.node.blob_listen)),
+        ]
 
     def _make_disk(self) -> None:
         """An empty disk; what LMDB, pins and copies of the catalog need lies beside it in real files."""

@@ -23,7 +23,7 @@ class Replacing:
 
     def _ask_removal(self) -> None:
         if self._machine.is_leaving and not self._is_forgotten():  # until it ended as a removed one
-            self._ask({"action": "remove", "name": self._machine.name})
+            self._cluster.ask_change({"action": "remove", "name": self._machine.name})
             self._cluster.world.at(_ASK_S, self._ask_removal)
             return
         self._machine.is_leaving = False
@@ -46,12 +46,5 @@ class Replacing:
             self._cluster.world.count("member_added")
             return
         address = str(machine.config.node.address)
-        self._ask({"action": "add", "name": machine.name, "address": address})
+        self._cluster.ask_change({"action": "add", "name": machine.name, "address": address})
         self._cluster.world.at(_ASK_S, self._ask_admission)
-
-    def _ask(self, document: dict[str, str]) -> None:
-        """Of whoever leads; what it answers shows in the list."""
-        leader = self._cluster.leader()
-        if leader is not None and leader.core is not None and leader.member is not None:
-            loop, requests = leader.core.loop, leader.member.change_requests
-            loop.call_soon(lambda: loop.create_task(requests.ask(document)))

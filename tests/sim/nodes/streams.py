@@ -131,7 +131,9 @@ class Streams:
         def knock() -> None:
             if answer.done() or loop.is_dead:
                 return
-            listener = self.listeners[address]
+            listener = self.listeners.get(address)
+            if listener is None:
+                return  # no machine has that address
             target = listener.machine
             if self.cut & {(loop.machine, target), (target, loop.machine)} or target in self.off:
                 self.world.at(_SYN_AGAIN_S, knock)

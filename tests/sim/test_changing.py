@@ -1,0 +1,288 @@
+"""Whole nodes that are replaced, added, removed and moved, while others die, lose or fill their disks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+import pytest
+
+from sos.blob.upload import WrittenBlob
+from sos.catalog.answers import Result
+from sos.catalog.model import Stored, StoredHeaders
+from sos.limits import KIB
+from sos.raft.node import RaftNode
+from sos.service.requests import PutRequest
+from sos.service.storing import BodyStore
+from tests.crash.calls import Run, _target
+from tests.sim.nodes.clients import Body, body_of, etag_of
+from tests.sim.nodes.machine import Machine
+
+_BLOB_BYTES: Final = 20_000
+_LOW_BYTES: Final = 512 * KIB
+_FULL_BYTES: Final = 128 * KIB
+_ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
+
+
+def _replace(old: Machine) -> dict[str, str]:
+    return {**_ADD, "action": "replace", "name": old.name, "new": "n4"}
+
+
+def _remove(machine: Machine) -> dict[str, str]:
+    return {"action": "remove", "name": machine.name}
+
+
+def _raft(machine: Machine) -> RaftNode:
+    assert machine.member is not None
+    return machine.member.raft
+
+
+def _carry_out(run: Run, document: dict[str, str]) -> None:
+    said = run.cluster.change(document)
+    assert said["state"] in ("done", "already"), said
+
+
+def _take_away(run: Run, machine: Machine) -> None:
+    """It was removed, and nobody starts it again."""
+    run.cluster.retire(machine)
+    run.until(run.cluster.is_whole)
+
+
+def _ask_until(run: Run, document: dict[str, str], condition: Callable[[], bool]) -> None:
+    """`sos member` runs until the very moment at which ``condition`` holds."""
+    for _ in range(60):
+        run.cluster.ask_change(document)
+        if run.cluster.world.wait_for(condition, 0.5, step_s=0.0002):
+            return
+    raise AssertionError(run.cluster.standing())
+
+
+# --- replace ------------------------------------------------------------------------------------------
+def _step(leader: Machine) -> tuple[int, bool, bool]:
+    """How many members there are, whether one is marked, and whether that is applied."""
+    raft = _raft(leader)
+    members = raft.members.members
+    return len(members), any(member.leaving for member in members), raft.may_change_members
+
+
+_STEPS: Final = {
+    "fed": None,
+    "new one appended": (4, False, False),
+    "new one applied": (4, False, True),
+    "mark appended": (4, True, False),
+    "mark applied": (4, True, True),
+    "removal appended": (3, False, False),
+}
+
+
+@pytest.mark.parametrize("step", _STEPS)
+@pytest.mark.parametrize("victim", ["leader", "old", "new"])
+def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
+    """Scenario 55; P1, P12: learner, voter, mark, removal; with one of them gone at any step the others take writes."""
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    new = cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+    steps = [*_STEPS]
+    for passed in steps[: steps.index(step) + 1]:
+        if passed == "fed":
+            _ask_until(run, _replace(old), lambda: any(p.learner for p in _raft(leader).peers()))
+        else:
+            _ask_until(run, _replace(old), lambda: _step(leader) == _STEPS[passed])  # noqa: B023
+
+    {"leader": leader, "old": old, "new": new}[victim].kill(power=True)
+
+    run.asked = other
+    run.put("meanwhile", 300)
+    assert "meanwhile" in run.stored
+    _carry_out(run, _replace(old))
+    assert cluster.listed() == {leader.name, other.name, "n4"}
+    _take_away(run, old)
+    run.check_everywhere()
+
+
+def test_a_replacement_goes_on_when_the_old_one_heals_itself_meanwhile(run: Run) -> None:
+    """Scenarios 54, 55: who is replaced often has a bad disk, and comes back as the youngest member."""
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    cluster.add("n4", "10.0.0.4")
+    _carry_out(run, _ADD)
+    old.wipe()
+    run.until(cluster.is_whole)
+    old.is_leaving = True
+
+    _carry_out(run, _replace(old))
+
+    assert cluster.listed() == {leader.name, other.name, "n4"}
+
+
+def test_a_leader_feeds_no_learner_before_it_has_committed(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """``tests/model``: were its disk lost, a learner with the newest log would vote for nobody, and could not stand itself."""
+    cluster, (leader, one, two) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys((one.name, two.name), _FULL_BYTES)  # they vote, and take no entry
+    cluster.world.run_for(2.0)
+    term = _raft(leader).term
+    leader.kill()
+    run.until(lambda: cluster.leader() is leader)
+    del free_bytes[one.name]
+    one.wipe()  # whoever comes back under its name is fed without being asked for
+    run.until(lambda: one.member is not None)
+
+    cluster.world.run_for(5.0)
+
+    assert cluster.leader() is leader
+    assert one.journal is not None
+    assert one.journal[len(one.journal) - 1][2] <= term
+
+
+# --- remove -------------------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("free", "told"), [(_FULL_BYTES, "is full"), (_LOW_BYTES, "is nearly full")]
+)
+def test_nobody_is_removed_whose_disk_is_needed(
+    run: Run, free_bytes: dict[str, int], free: int, told: str
+) -> None:
+    """Scenario 37: the two that would be left could store nothing, and with a full one not even take that back."""
+    cluster, (_, filled, other) = run.cluster, run.roles()
+    free_bytes[filled.name] = free
+    cluster.world.run_for(2.0)
+
+    said = cluster.change(_remove(other), 20.0)
+
+    assert said["state"] == "refused", said
+    assert f"the disk of {filled.name} {told}" in said["reason"]
+    run.asked = other
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+    filled.is_leaving = True
+    _carry_out(run, _remove(filled))
+
+
+def test_full_disks_are_replaced_one_by_one(run: Run, free_bytes: dict[str, int]) -> None:
+    """Scenario 38: nobody can write anyway, and this is the way to more room."""
+    cluster, (_, old, _) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
+    cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+
+    _carry_out(run, _replace(old))
+
+    assert old.name not in cluster.listed()
+
+
+def test_nobody_is_added_whose_disk_would_stop_the_writes(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Of four members three must take a blob; one is away, and the new one has no room."""
+    cluster, (leader, away, _) = run.cluster, run.roles()
+    cluster.retire(away)
+    free_bytes["n4"] = _LOW_BYTES
+    cluster.add("n4", "10.0.0.4")
+
+    said = cluster.change(_ADD, 10.0)
+
+    assert "the disk of n4 is nearly full" in said["step"]
+    run.asked = leader
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+
+
+def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) -> None:
+    """Marked, it would count for no blob: all three others would be needed for as long as the new one copies."""
+    cluster, (leader, away, old) = run.cluster, run.roles()
+    new = cluster.add("n4", "10.0.0.4")
+    run.until(lambda: bool(new.gateways))
+    new.gateways[0].loop.pause()  # it copies for as long as is needed
+    _ask_until(run, _ADD, lambda: _step(leader) == (4, False, True))
+    cluster.retire(away)
+    cluster.world.run_for(16.0)  # nobody waits for that command any more
+    old.is_leaving, run.asked = True, leader
+
+    said = cluster.change(_remove(old), 3.0)
+    assert said["state"] == "working", said
+    assert not any(member.leaving for member in _raft(leader).members.members)
+    assert f"{away.name} cannot be reached" in said["step"]
+
+    new.heal()
+    _carry_out(run, _remove(old))
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+
+
+@pytest.mark.parametrize("change", ["added", "marked", "removed"])
+def test_holders_are_counted_against_the_members_at_apply(
+    run: Run, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    """Scenario 98; P12: two of three took the bytes; when these are named, two are too few, or one counts no more."""
+    cluster, propose, (leader, missing, holder) = run.cluster, BodyStore._propose_blob, run.roles()
+    go_on, blobs = asyncio.Event(), list[WrittenBlob]()
+
+    async def propose_late(store: BodyStore, how: Any, blob: WrittenBlob, digests: Any) -> Result:
+        blobs.append(blob)
+        await go_on.wait()
+        return await propose(store, how, blob, digests)
+
+    monkeypatch.setattr(BodyStore, "_propose_blob", propose_late)
+    missing.disk.fail("pwrite", 1, "enospc", part="/blobs/")
+    data = body_of(99, _BLOB_BYTES)
+    request, body = PutRequest(_target("key"), StoredHeaders()), Body(data, 0.0, tells_length=True)
+    answers = cluster.call(lambda cases: cases.objects.put(request, body), leader.gateways[0])
+    run.until(lambda: bool(blobs))
+    assert set(blobs[0].holders) == {leader.node_id, holder.node_id}
+    cluster.watch.is_static, holder.is_leaving = False, change != "added"
+    if change == "added":
+        cluster.add("n4", "10.0.0.4")
+        _carry_out(run, _ADD)
+    elif change == "marked":
+        _ask_until(run, _remove(holder), lambda: _step(leader) == (3, True, False))
+    else:
+        _carry_out(run, _remove(holder))
+
+    leader.gateways[0].loop.call_soon(go_on.set)
+    run.until(lambda: bool(answers))
+
+    assert isinstance(answers[0], Stored)
+    assert len(blobs) == 2, "it was not written again"
+    run.stored["key"] = etag_of(data)
+    if change != "added":
+        _carry_out(run, _remove(holder))
+        _take_away(run, holder)
+    run.check_everywhere()
+
+
+# --- move ---------------------------------------------------------------------------------------------
+@pytest.mark.parametrize("is_told_first", [False, True], ids=["started first", "told first"])
+def test_a_member_moves(run: Run, is_told_first: bool) -> None:
+    """Blobs reach it at its new address, and it stays who it is."""
+    cluster, (leader, moving, other) = run.cluster, run.roles()
+    move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
+    before = moving.node_id
+    cluster.retire(moving)
+    moving.place(cluster.config_at(moving.name, "10.0.9.9"))
+    if is_told_first:
+        run.until(lambda: leader.member is not None and before not in leader.member.connected())
+        _carry_out(run, move)
+    cluster.machines[moving.name] = moving
+    run.until(cluster.is_serving)
+    _carry_out(run, move)
+    run.until(cluster.is_whole)
+    cluster.retire(other)
+
+    run.asked = leader
+    run.put("after", _BLOB_BYTES)
+
+    assert "after" in run.stored
+    assert moving.node_id == before
+
+
+def test_a_member_that_runs_is_not_moved_to_where_nobody_answers(run: Run) -> None:
+    """A slip of the pen: the others would send it no blob any more."""
+    cluster, (leader, member, _) = run.cluster, run.roles()
+    members = _raft(leader).members
+
+    said = cluster.change({"action": "move", "name": member.name, "address": "10.0.9.9:9300"})
+
+    assert said["state"] == "refused"
+    assert "nothing answers at 10.0.9.9:9300" in said["reason"]
+    assert _raft(leader).members == members

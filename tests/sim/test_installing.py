@@ -1,0 +1,100 @@
+"""A copy of the catalog is installed under a gateway that reads."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing
+from functools import partial
+from typing import Final
+
+from sos.catalog.answers import Rejection
+from sos.catalog.environment import generation_directory
+from sos.errors import Unavailable
+from sos.gateway import UseCases
+from sos.limits import MIB
+from tests.crash.calls import Run, _read, _target
+from tests.sim.nodes.clients import etag_of
+
+_INSTALLED: Final = "core.snapshot.installed install"
+_GAP_S_MAX: Final = 1.0
+
+
+def _leave_behind(run: Run) -> None:
+    """``run.machine`` lives on, cut off while the others write more than the log keeps."""
+    cluster, name = run.cluster, run.machine.name
+    cluster.heal(cluster.machines.keys() - {name})
+    run.until(lambda: cluster.leader() not in (None, run.machine))
+    run.asked = cluster.leader()
+    for number in range(150):
+        run.put(f"missed-{number % 3}", 9_000)
+    cluster.world.run_for(3.0)
+    run.asked = None
+
+
+async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: UseCases) -> str:
+    """The ETag of the bytes of a GET whose client takes the first piece, and the others after ``go_on``."""
+    found = await cases.objects.find(_target(key), with_body=True)
+    assert not isinstance(found, Rejection)
+    data = b""
+    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+        async for chunk in chunks:
+            data += chunk
+            begun.append(len(data))
+            await go_on.wait()
+    return etag_of(data)
+
+
+def test_views_and_streams_outlast_the_catalog_that_they_began_in(run: Run) -> None:
+    """Scenario 97; P7, P8: also when its files are gone, and the object that streams was replaced."""
+    cluster, machine, world = run.cluster, run.machine, run.cluster.world
+    run.put("large", 3 * MIB)
+    run.until(cluster.is_whole)
+    gateway, streamed = machine.gateways[0], run.stored["large"]
+    assert gateway.parts is not None
+    go_on, begun = asyncio.Event(), list[int]()
+    stream = cluster.call(partial(_read_slowly, "large", go_on, begun), gateway)
+    run.until(lambda: bool(begun))
+    with gateway.parts.access._reader.view() as view:
+        index, old = view.applied_index, view.generation
+        _leave_behind(run)
+        cluster.heal()
+        run.until(lambda: world.counts[_INSTALLED] == 1)
+        run.put("large", 100)
+        run.until(lambda: not generation_directory(machine.catalog.directory, old).exists())
+
+        assert view.applied_index == index
+        assert view.scan_digest() == view.digests().record_sum
+    assert begun[-1] < 3 * MIB
+    gateway.loop.call_soon(go_on.set)
+    run.until(lambda: bool(stream))
+
+    assert stream == [streamed]
+    assert machine.gateways[0] is gateway
+    run.check()
+
+
+def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
+    """Scenario 97; P8: nobody gets what the old catalog had, and the new one serves within a second."""
+    cluster, world, gateway = run.cluster, run.cluster.world, run.machine.gateways[0]
+    run.put("missed-0", 100)
+    assert run.ask(partial(_read, "missed-0")) == run.stored["missed-0"]
+    _leave_behind(run)
+    reads = []
+
+    def read() -> None:
+        reads.append(cluster.call(partial(_read, "missed-0"), gateway))
+
+    read()
+    cluster.heal()
+    while not world.counts[_INSTALLED] and len(reads) < 1000:
+        read()
+        world.run_for(0.02)
+    read()
+    world.run_for(_GAP_S_MAX)
+
+    assert world.counts[_INSTALLED] == 1
+    assert reads[-1] == [run.stored["missed-0"]]
+    run.until(lambda: all(reads))
+    answers = {answer for (answer,) in reads if not isinstance(answer, Unavailable)}
+    assert answers == {run.stored["missed-0"]}
+    assert run.machine.gateways[0] is gateway

@@ -1,0 +1,49 @@
+"""Whole nodes of which one dies in the middle of a resync."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import pytest
+
+from sos.blob.format import file_bytes
+from sos.blob.layout import blob_path
+from sos.limits import KIB, MIB
+from tests.crash.calls import Run
+from tests.sim.nodes.machine import Machine
+
+_SIZES: Final = {"small": [20 * KIB] * 130, "large": [3 * MIB] * 6}
+
+
+def _copies(machine: Machine, of: Machine) -> int:
+    """How many of the blobs that ``of`` knows have their name on ``machine``."""
+    assert of.store is not None
+    with of.store.view() as view:
+        return sum(machine.disk.exists(blob_path(machine.blobs, row.blob)) for row in view.blobs())
+
+
+@pytest.mark.parametrize("kind", _SIZES)
+@pytest.mark.parametrize("victim", ["source", "target", "leader"])
+def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None:
+    """Scenario 57: no more is written than all blobs once, and one of them again (docs/decisions/0056)."""
+    cluster, sizes, (leader, source, target) = run.cluster, _SIZES[kind], run.roles()
+    cluster.retire(target)
+    run.asked = leader
+    for number, size in enumerate(sizes):
+        run.put(f"missed-{number}", size)
+    written = target.disk.written
+    written.clear()
+    target.sync_range_s = (0.005, 0.02)
+    cluster.machines[target.name] = target
+    assert cluster.world.wait_for(lambda: _copies(target, leader) > 1, 30.0, step_s=0.002)
+    assert _copies(target, leader) < len(sizes), "it is over before anybody dies"
+
+    {"source": source, "target": target, "leader": leader}[victim].kill()
+
+    run.until(cluster.is_whole)
+    assert _copies(target, leader) == 1 + len(sizes)
+    copied = sum(count for path, count in written.items() if "/blobs/" in path)
+    once = sum(map(file_bytes, sizes))
+    assert once <= copied <= once + file_bytes(sizes[0])
+    run.asked = target
+    run.check()
