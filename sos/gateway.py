@@ -299,6 +299,7 @@ async def open_gateway(
         reader=reader,
         clock=edges.clock,
         courtesy=courtesy,
+        on_fatal=edges.die,
     )
     snapshots.serve(peer_server)
     if inheritance.gateway == 0:
@@ -387,6 +388,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         peers=gateway.peers,
         ids=gateway.edges.ids,
         verify=gateway.edges.verify_copy,
+        on_fatal=gateway.edges.die,
     )
     upkeep = Upkeep(
         access=gateway.access,

@@ -330,7 +330,7 @@ class Node:
             child.process.wait()
         is_ordered = self.phase is NodePhase.STOPPING
         ending = code if code >= 0 else 128 - code  # as a shell tells a signal
-        if not (is_ordered and self.exit_code):
+        if self.exit_code != EXIT_DISK and not (is_ordered and self.exit_code):
             # SIGTERM: it had not come far enough to handle it; SIGKILL: it was too slow.
             is_expected = code in (0, -signal.SIGTERM, -signal.SIGKILL)
             self.exit_code = 0 if is_ordered and is_expected else ending

@@ -435,7 +435,7 @@ class View(RowReader):
     ) -> list[ForgottenBlob]:
         """Blobs whose files may be unlinked, in the order in which they were forgotten.
 
-        A row goes when the sweep floor has passed its blob; a node that was away longer finds the file by the sweep.
+        A row stays for a million entries of the log; a node that was away longer finds the file by the sweep.
         """
         page: list[ForgottenBlob] = []
         start = keys.FORGOTTEN

@@ -247,7 +247,9 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             s3_address=newcomer.s3_address,
         )
     )
-    if not situation.can_commit(proposed) or situation.stops_writes(proposed):
+    # Who heals brings back what was; every removal waits for that.
+    stops_writes = situation.stops_writes(proposed) and not comes_back(name, situation)
+    if stops_writes or not situation.can_commit(proposed):
         return Wait(reason=f"{name} is not admitted while {situation.hindrances(proposed)}")
     if not situation.may_change:
         return _before_change(name)

@@ -55,7 +55,7 @@ class _Care:
     owed_since: float | None = None
     job_id: int | None = None
     job_doubt: int = 0  # the member's when the job began
-    failures: int = 0  # in a row
+    pause_s: float = _RETRY_S  # after the next failure; doubles with each in a row
     retry_at: float = 0.0
     started: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
@@ -92,7 +92,7 @@ class CatchUp:
         gone = self._care.keys() - connected
         if gone or connected - self._care.keys():  # other holders can be asked, or fewer
             for care in self._care.values():
-                care.retry_at, care.failures = min(care.retry_at, now + _RETRY_S), 0
+                care.retry_at, care.pause_s = min(care.retry_at, now + _RETRY_S), _RETRY_S
         for node in gone:
             self._forget(node)
         for member in members:
@@ -101,7 +101,7 @@ class CatchUp:
             care = self._care.setdefault(member.node, _Care())
             if care.compared_at is not None and not _still_counts(care, member):
                 care.compared_at = None
-                care.retry_at, care.failures = min(care.retry_at, now + _RETRY_S), 0
+                care.retry_at, care.pause_s = min(care.retry_at, now + _RETRY_S), _RETRY_S
             if care.job_id is not None and member.doubt != care.job_doubt:
                 # It talks to a process that may have ended without a word, and would wait for its answer until a deadline.
                 care.job_doubt = member.doubt
@@ -138,12 +138,11 @@ class CatchUp:
                 care.owed_since = float("-inf")  # no write that is still under way
             if is_done and not failed:
                 log.info("core.resync.done", member=member.node, full=is_full, **values)
-                care.failures = 0
+                care.pause_s = _RETRY_S
                 care.retry_at = 0.0 if is_full else self._clock.monotonic() + _OWED_S
                 return
-            pause_s = min(_RETRY_S * 2.0**care.failures, _RETRY_S_MAX)
-            care.failures += 1
-            care.retry_at = self._clock.monotonic() + pause_s
+            care.retry_at = self._clock.monotonic() + care.pause_s
+            care.pause_s = min(2 * care.pause_s, _RETRY_S_MAX)
             why = values.get("error", f"no holder could give {failed} blobs")
             log.warning("core.resync.failed", member=member.node, why=why)
 

@@ -179,8 +179,8 @@ async def _nowhere(change: Change, runs_at: str | None) -> ChangeAnswer | None:
     else:
         if runs_at not in (None, change.address) and not await is_answered(found):
             reason = (
-                f"{change.name} runs, and nothing answers at {change.address}: correct the address; or stop {change.name}, "
-                f"repeat this, and start it with --listen {change.address}"
+                f"{change.name} runs, and nothing answers at {change.address}: correct the address, or first start "
+                f"{change.name} again with --listen {change.address}"
             )
     return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
 

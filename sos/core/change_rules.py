@@ -140,7 +140,11 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
         return _refused(f"without {name} no majority would work: {obstacle}")
     if obstacle is not None:
         return _working(f"{name} is leaving; {obstacle}")
-    healing = [one.name for one in situation.newcomers.values() if comes_back(one.name, situation)]
+    healing = [
+        one.name
+        for one in situation.newcomers.values()
+        if comes_back(one.name, situation) and member_of(situation, one.name) is None
+    ]
     if healing:  # counted in no list now: without this member the others could be one disk
         text = (
             f"{healing[0]} lost its disk and is being admitted again; {name} is removed after that"
@@ -334,12 +338,17 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
 def _came_for(old: Member, new: Member, situation: Situation) -> bool:
     """Whether ``new`` may have come in to replace ``old``, by this command or by itself: it is the younger member.
 
-    One that lost its disk and came back may be as old as the oldest.
+    One that lost its disk and came back is young by that alone: then the youngest of the others may have, if it made
+    their number even.
     """
     since = situation.since_index
     new_since, old_since = since.get(NodeId(new.node)), since.get(NodeId(old.node), 0)
-    if comes_back(old.name, situation):
-        old_since = min(since.values(), default=0)
+    members = situation.members
+    if comes_back(old.name, situation) and len(members.members) % 2 == 0:
+        others = members.nodes - {old.node, new.node}
+        old_since = min(
+            old_since, max((since.get(NodeId(node), 0) for node in others), default=old_since)
+        )
     return old.leaving or new_since is None or new_since > old_since
 
 

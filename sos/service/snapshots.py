@@ -7,6 +7,7 @@ every piece under a checksum; the fetching side resumes where it was after a los
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -21,7 +22,7 @@ from sos.catalog.model import NodeId
 from sos.checksum import crc64nvme
 from sos.child import child_command
 from sos.disk import write_all
-from sos.errors import Unavailable
+from sos.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     BLOCK_BYTES,
@@ -49,6 +50,11 @@ _COPY_S_MAX: Final = 600.0  # a copy of 100 GiB at 200 MiB/s
 _VERIFY_S_MAX: Final = 3600.0
 _ATTEMPTS_MAX: Final = 8
 _PAUSE_S: Final = 0.5
+_SIZE_KEPT_S: Final = 300.0  # of a copy that found no room; deletes may have made it smaller since
+
+
+class _NoRoom(Unavailable):
+    """For a copy, on this node's disk."""
 
 
 class SnapshotServer:
@@ -67,8 +73,13 @@ class SnapshotServer:
         reader: CatalogReader,
         clock: Clock,
         courtesy: Courtesy,
+        on_fatal: Callable[[FatalStop], None],
     ) -> None:
-        """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.disk_sizes``)."""
+        """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.disk_sizes``).
+
+        ``on_fatal``: ends the process after an I/O error.
+        """
+        self._on_fatal = on_fatal
         self._floor_bytes = floor_bytes
         self._directory = directory / SERVED
         self._reader = reader
@@ -139,6 +150,7 @@ class SnapshotServer:
         except FileExistsError as error:  # by another gateway of this node
             raise Unavailable("this copy is under way") from error
         except (LmdbError, OSError) as error:  # no room; or a newer fetch of this member removed it
+            _stop_for_disk(error, part, self._on_fatal)
             _unlink(part)
             log.warning("snapshot.copy.failed", member=member, why=str(error))
             raise Unavailable(f"the copy failed: {error}") from error
@@ -175,14 +187,17 @@ class SnapshotFetcher:
         peers: PeerClient,
         ids: IdSource,
         verify: Callable[[Path], Awaitable[None]],
+        on_fatal: Callable[[FatalStop], None],
     ) -> None:
-        """``floor_bytes``: as above. ``verify``: reads the whole copy, as ``verify_in_child`` does. Raises: Unavailable."""
+        """``floor_bytes``, ``on_fatal``: as above. ``verify``: reads the whole copy, as ``verify_in_child`` does. Raises: Unavailable."""
         self._floor_bytes = floor_bytes
         self._verify = verify
         self._directory = directory / FETCHED
         self._members = members
         self._peers = peers
         self._ids = ids
+        self._on_fatal = on_fatal
+        self._too_large: tuple[float, int] | None = None  # when a copy found no room, and its bytes
 
     async def fetch(self, node: NodeId) -> dict[str, Any]:
         """``{"path": file}``: a whole, durable, verified copy; the core removes or installs it. Raises: Unavailable."""
@@ -190,6 +205,10 @@ class SnapshotFetcher:
         if not found:
             raise Unavailable(f"{node} is no member")
         await asyncio.to_thread(empty_directory, self._directory)
+        # Before the peer writes its whole catalog once more.
+        at, size_bytes = self._too_large or (0.0, 0)
+        is_known = asyncio.get_running_loop().time() - at < _SIZE_KEPT_S
+        _check_space(self._directory, self._floor_bytes + (size_bytes if is_known else 0))
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -197,7 +216,8 @@ class SnapshotFetcher:
             await self._copy(found[0], token, descriptor)
             await asyncio.to_thread(os.fsync, descriptor)
             await self._verify(path)
-        except BaseException:
+        except BaseException as error:
+            _stop_for_disk(error, path, self._on_fatal)
             _unlink(path)
             raise
         finally:
@@ -220,6 +240,9 @@ class SnapshotFetcher:
                         hit("resync.catalog.half")
             except NotHere as error:
                 raise Unavailable("the peer no longer has the copy") from error
+            except _NoRoom:
+                self._too_large = (asyncio.get_running_loop().time(), size_bytes)
+                raise
             except Unavailable as error:
                 if attempt == _ATTEMPTS_MAX:
                     raise
@@ -259,6 +282,12 @@ async def verify_in_child(path: Path) -> None:
         raise Unavailable(f"the copy is damaged: {reason}")
 
 
+def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalStop], None]) -> None:
+    """Nothing rests on a copy yet, but the disk that failed it has the catalog, too."""
+    if isinstance(error, OSError) and error.errno == errno.EIO:
+        on_fatal(FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK))
+
+
 def _check_space(directory: Path, needed_bytes: int) -> None:
     """Copies must not take the room of journal and catalog; new writes are refused long before.
 
@@ -266,7 +295,7 @@ def _check_space(directory: Path, needed_bytes: int) -> None:
     """
     space = os.statvfs(directory)
     if space.f_bavail * space.f_frsize < needed_bytes:
-        raise Unavailable("the disk has no room for a copy of the catalog")
+        raise _NoRoom("the disk has no room for a copy of the catalog")
 
 
 def _unlink(path: Path) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.answers import ForgottenBlob
 from sos.catalog.model import BlobId
 from sos.errors import DiskFull, Unavailable
 from sos.telemetry import log
@@ -19,7 +20,6 @@ from sos.telemetry import log
 if TYPE_CHECKING:
     from sos.blob.files import BlobFiles
     from sos.blob.quarantine import BadCopy
-    from sos.catalog.answers import ForgottenBlob
     from sos.catalog.views import View
     from sos.clock import Clock
     from sos.service.access import CatalogAccess
@@ -58,8 +58,9 @@ class Upkeep:
         self._unlink_delay_s = unlink_delay_s
         self._sweep_s = sweep_period_s * _SWEEP_PERIODS
         self._turn_s = min(_TURN_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
-        self._seen: deque[tuple[float, ForgottenBlob]] = deque()
+        self._applied: deque[tuple[float, int]] = deque()  # when which index was seen
         self._read_to: ForgottenBlob | None = None
+        self._kept: deque[tuple[float, BlobId]] = deque()  # when a file could not be unlinked
         self._swept_floor = 0
         self._sweep_at_s = clock.monotonic()
         self._forget_at_s = clock.monotonic()
@@ -85,21 +86,40 @@ class Upkeep:
     async def unlink_forgotten(self) -> None:
         """Unlink what this node saw forgotten at least ``unlink_delay_s`` ago: readers on their way are done by then."""
         now = self._clock.monotonic()
-        if len(self._seen) < _PAGE:
-            page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
-            self._seen.extend((now, blob) for blob in page)
-            if page:
-                self._read_to = page[-1]
-        for _ in range(len(self._seen)):
-            seen_s, forgotten = self._seen[0]
-            if now - seen_s < self._unlink_delay_s:
+        index, floor = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
+        if self._read_to is None:  # what was forgotten below the floor, the first sweep takes
+            self._read_to = ForgottenBlob(index=floor, blob=BlobId(b""))
+        if not self._applied or self._applied[-1][1] != index:
+            self._applied.append((now, index))
+        seen_by = now - self._unlink_delay_s
+        while len(self._applied) > 1 and self._applied[1][0] <= seen_by:
+            self._applied.popleft()
+        for _ in range(len(self._kept)):
+            if self._kept[0][0] > seen_by:
                 break
-            # What a reader pins, or what fails, has another turn after another delay: the sweep comes hours later.
-            self._seen.popleft()
-            self._seen.append((now, forgotten))
-            if await self._files.drop(forgotten.blob):
-                self._seen.pop()
-                self.unlinked += 1
+            await self._unlink(self._kept.popleft()[1])
+        if self._applied[0][0] <= seen_by:
+            await self._unlink_up_to(self._applied[0][1])
+
+    async def _unlink_up_to(self, index: int) -> None:
+        """The files of all that was forgotten by ``index``, however many: else garbage could come faster than it goes."""
+        while True:
+            page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
+            due = [row for row in page if row.index <= index]
+            if not due:
+                return
+            absent = set(await self._files.absent([row.blob for row in due]))
+            for row in due:
+                self._read_to = row
+                if row.blob not in absent:
+                    await self._unlink(row.blob)
+
+    async def _unlink(self, blob: BlobId) -> None:
+        """What a reader pins, or what fails, has another turn after another delay: the sweep comes hours later."""
+        self._kept.append((self._clock.monotonic(), blob))
+        if await self._files.drop(blob):
+            self._kept.pop()
+            self.unlinked += 1
 
     async def forget_begun(self) -> None:
         """Free the room of copies that nobody goes on with: their blob is gone, or others hold enough of it."""

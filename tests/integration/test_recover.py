@@ -111,7 +111,7 @@ def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
 def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
     """3.7; P1: two of three lose nothing and wait for each other; the last one serves all that it holds.
 
-    Who stayed behind ends, and comes back by `sos rejoin`; `sos member add` waits for that.
+    Who stayed behind ends, and comes back by `sos rejoin` alone.
     """
     with Cluster(tmp_path) as cluster:
         cluster.start()

@@ -79,7 +79,9 @@ _STEPS: Final = {
 @pytest.mark.parametrize("step", _STEPS)
 @pytest.mark.parametrize("victim", ["leader", "old", "new"])
 def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
-    """Scenario 55; P1, P12: learner, voter, mark, removal; with one of them gone at any step the others take writes."""
+    """Scenario 55; P1, P12: learner, voter, mark, removal; with one of them gone at any step the others take blobs again
+    within seconds, and nobody asks for the change meanwhile.
+    """
     cluster, (leader, old, other) = run.cluster, run.roles()
     new = cluster.add("n4", "10.0.0.4")
     old.is_leaving = True
@@ -90,18 +92,24 @@ def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: 
         else:
             _ask_until(run, _replace(old), lambda: _step(leader) == _STEPS[passed])  # noqa: B023
 
-    {"leader": leader, "old": old, "new": new}[victim].kill(power=True)
+    gone = {"leader": leader, "old": old, "new": new}[victim]
+    gone.kill(power=True)
+    cluster.retire(gone)
 
-    run.asked = other
-    run.put("meanwhile", 300)
+    run.asked, end = other, cluster.world.now + 10.0
+    while not isinstance(run.put("meanwhile", _BLOB_BYTES), Stored) and cluster.world.now < end:
+        cluster.world.run_for(0.2)
     assert "meanwhile" in run.stored
+    cluster.machines[gone.name] = gone
     _carry_out(run, _replace(old))
     assert cluster.listed() == {leader.name, other.name, "n4"}
     _take_away(run, old)
     run.check_everywhere()
 
 
-def test_a_replacement_goes_on_when_the_old_one_heals_itself_meanwhile(run: Run) -> None:
+def test_a_replacement_goes_on_when_the_old_one_healed_itself_after_the_new_one_came(
+    run: Run,
+) -> None:
     """Scenarios 54, 55: who is replaced often has a bad disk, and comes back as the youngest member."""
     cluster, (leader, old, other) = run.cluster, run.roles()
     cluster.add("n4", "10.0.0.4")

@@ -228,6 +228,14 @@ def test_blobs_that_nobody_has_make_no_loop_of_comparisons() -> None:
     assert {"node": N2, "full": False} in bed.started[count:]
 
 
+def test_a_member_may_lack_a_blob_for_days() -> None:
+    """Scenario 37: after 8.5 hours of a follower's full disk the pause overflowed, and the leader ended with 70."""
+    bed, owing = Bed(), replace(BACK, blobs_owed=1)
+    for _ in range(3000):
+        bed.update(owing, after_s=30.0)
+        bed.ends.pop()(True, {"failed": 1})
+
+
 def test_a_failed_comparison_is_repeated_in_full() -> None:
     """Nothing is known of what was not told."""
     bed = Bed()

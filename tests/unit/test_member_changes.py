@@ -360,6 +360,28 @@ def test_nobody_leaves_while_another_one_heals() -> None:
     assert isinstance(judge(_remove("n3"), healed).step, ProposeList)
 
 
+def test_who_leaves_does_not_wait_for_its_own_healing() -> None:
+    """It had lost a disk before, and loses this one while it is marked: it is never let in, and was waited for."""
+    lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
+    again = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
+    rest = frozenset(map(_node, ("n1", "n2")))
+    marked = _list("n1", "n2", "n3", leaving="n3")
+    situation = _away(
+        "n3", 0, members=marked, removals=lost, newcomers={again.node: again}, whole=rest
+    )
+
+    assert _proposed(_remove("n3"), situation) == _list("n1", "n2")
+
+
+def test_who_heals_is_let_in_however_full_its_disk_is() -> None:
+    """Removals wait for that, and the cluster is then as it was before."""
+    lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
+    low = frozenset(map(_node, ("n1", "n4")))
+    situation = _situation("n1", "n2", "n3", disk_low=low, **_newcomer("n4"))
+    assert isinstance(judge(_add("n4"), situation).step, Wait)
+    assert isinstance(judge(_add("n4"), replace(situation, removals=lost)).step, ProposeList)
+
+
 def test_a_leader_hands_over_before_it_is_removed() -> None:
     """protocols.md 3.5: the library's leader counts itself always."""
     match = {_node("n1"): 5, _node("n2"): 99}
@@ -465,6 +487,17 @@ def test_an_old_member_replaces_nobody() -> None:
     assert isinstance(judge(_replace("n3", "n4"), situation).step, ProposeList)
     marked = replace(situation, members=_list("n1", "n2", "n3", "n4", leaving="n3"))
     assert judge(_replace("n3", "n2"), marked).answer.state is ChangeState.WORKING
+
+
+def test_an_old_member_does_not_replace_one_that_has_healed() -> None:
+    """Healed, n3 is the youngest; only one that made the number even may have come for it."""
+    since = {_node("n1"): 1, _node("n2"): 50, _node("n3"): 900, _node("n4"): 800}
+    lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
+    three = _situation("n1", "n2", "n3", since_index=since, removals=lost)
+    four = _situation("n1", "n2", "n3", "n4", since_index=since, removals=lost)
+    for situation in (three, four):
+        assert judge(_replace("n3", "n2"), situation).answer.state is ChangeState.REFUSED
+    assert isinstance(judge(_replace("n3", "n4"), four).step, ProposeList)
 
 
 def test_a_move_takes_the_other_ports_along() -> None:

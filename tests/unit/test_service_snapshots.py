@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -21,7 +22,7 @@ from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
 from sos.clock import ManualClock, ManualIds
-from sos.errors import Unavailable
+from sos.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.limits import SNAPSHOT_KEPT_S
 from sos.service import snapshots
 from sos.service.courtesy import Courtesy
@@ -81,6 +82,10 @@ class FakeExchange:
             self.body += piece
 
 
+def _die(error: FatalStop) -> None:
+    raise error
+
+
 class Served:
     """A serving gateway; ``ask`` is what its route does."""
 
@@ -92,6 +97,7 @@ class Served:
             reader=cast(CatalogReader, self.reader),
             clock=self.clock,
             courtesy=Courtesy(self.clock),
+            on_fatal=_die,
         )
         self.directory = directory / "outgoing"
         self.server.serve(cast(Any, self))
@@ -271,6 +277,7 @@ def _fetcher(
         peers=cast(PeerClient, peers),
         ids=ManualIds(),
         verify=verify,
+        on_fatal=_die,
     )
 
 
@@ -312,6 +319,50 @@ def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
     with pytest.raises(Unavailable):
         asyncio.run(_fetcher(tmp_path, FakePeers(), _damaged).fetch(N2))
     assert list(directory.iterdir()) == []
+
+
+def test_who_has_no_room_does_not_have_copy_after_copy_made(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 37: the leader wrote its whole catalog every few seconds, for as long as a follower's disk was full."""
+    monkeypatch.setattr(snapshots, "_PAUSE_S", 0.0)
+    free, peers = FLOOR + len(COPY) - 1, FakePeers()
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free, f_frsize=1))
+    fetcher = _fetcher(tmp_path, peers)
+
+    async def run() -> None:
+        nonlocal free
+        for _ in range(5):
+            with pytest.raises(Unavailable, match="no room"):
+                await fetcher.fetch(N2)
+        assert len(peers.offsets) == 1
+        free += 1
+        await fetcher.fetch(N2)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("side", ["served", "fetched"])
+def test_an_io_error_in_a_copy_ends_the_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, side: str
+) -> None:
+    """Scenario 40; P19: it was tried again for ever, and nobody scrubbed that disk."""
+
+    def fail(*_: object) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr(FakeReader, "copy_snapshot", fail)
+
+    async def run() -> None:
+        if side == "served":
+            await Served(tmp_path).ask(FakeExchange(N2, _token(1)))
+        else:
+            await _fetcher(tmp_path, FakePeers()).fetch(N2)
+
+    with pytest.raises(FatalStop) as stop:
+        asyncio.run(run())
+    assert stop.value.exit_code == EXIT_DISK
 
 
 def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:

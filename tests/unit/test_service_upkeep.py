@@ -46,6 +46,10 @@ class FakeCatalog:
     def blob(self, name: BlobId) -> object | None:
         return SimpleNamespace(holders=self.holders) if name in self.named else None
 
+    @property
+    def applied_index(self) -> int:
+        return max((row.index for row in self.forgotten_rows), default=0)
+
     def sweep_floor(self) -> int:
         return self.floor
 
@@ -146,6 +150,36 @@ def test_each_forgotten_blob_has_its_own_delay() -> None:
     bed.unlink()
 
     assert bed.files.here == {blob(6)}
+
+
+def test_many_forgotten_blobs_share_their_delay() -> None:
+    """Scenario 38: each thousand waited 10 s of its own; clients that replaced more than 90 a second filled the disk."""
+    bed = Bed()
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=n, blob=blob(n)) for n in range(1, 3500)]
+    bed.files.here = {row.blob for row in bed.catalog.forgotten_rows[2000:]}  # as after a restart
+    bed.unlink()
+    bed.clock.advance(10.1)
+
+    bed.unlink()
+
+    assert bed.files.here == set()
+    assert bed.upkeep.unlinked == 1499
+
+
+def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> None:
+    """P14: those rows may be a million."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor = {blob(5), blob(6)}, 10
+    rows = [ForgottenBlob(index=9, blob=blob(5)), ForgottenBlob(index=10, blob=blob(6))]
+    bed.catalog.forgotten_rows = rows
+    bed.unlink()
+    bed.clock.advance(10.1)
+    bed.unlink()
+    assert bed.files.here == {blob(5)}
+
+    bed.sweep()
+
+    assert bed.files.here == set()
 
 
 def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
