@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 from typing import Final
 
 EXIT_USAGE: Final = 2  # wrong flags, configuration, seed list, key: nothing was written
 EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on journal, vote, catalog or blob sync
+EXIT_SHORT: Final = 75  # EX_TEMPFAIL: no descriptor or no memory for what must be written
 EXIT_DAMAGE: Final = 76  # the node's own state failed its checks at start or while running
 EXIT_REMOVED: Final = (
     77  # EX_NOPERM: a committed member list removed this node: starting it again is of no use
@@ -91,6 +93,16 @@ class FatalStop(SosError):
     def __init__(self, message: str, *, exit_code: int) -> None:
         super().__init__(message)
         self.exit_code = exit_code
+
+
+def is_shortage(error: BaseException | None) -> bool:
+    """Whether ``error``, or what caused it, is a lack of descriptors or memory: no disk and no bug is to blame."""
+    while error is not None:
+        is_files = isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
+        if is_files or isinstance(error, MemoryError):
+            return True
+        error = error.__cause__
+    return False
 
 
 class MadeByNewer(FatalStop):

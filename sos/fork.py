@@ -103,7 +103,11 @@ def fork_main(
     parent = os.getpid()
     # A signal that comes now waits until the child handles it in its own way.
     former = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    pid = os.fork()
+    try:
+        pid = os.fork()
+    except OSError:
+        signal.pthread_sigmask(signal.SIG_SETMASK, former)
+        raise
     if pid == 0:
         code = _EXIT_BUG
         try:

@@ -280,8 +280,7 @@ class Node:
             return
         if self.phase is NodePhase.RUNNING:
             for number in [n for n, due in self._restarts.items() if due <= now]:
-                del self._restarts[number]
-                self._gateways[number] = self._spawn("sos.gateway", number, ("s3", "blob"))
+                self._restart_gateway(number, now)
             return
         is_late = self._deadline is not None and now >= self._deadline
         if self.phase is NodePhase.DRAINING and (is_late or not self._gateways):
@@ -294,6 +293,18 @@ class Node:
         elif self.phase is NodePhase.STOPPING and is_late and self._core is not None:
             self._core.process.kill()
             self._deadline = None
+
+    def _restart_gateway(self, number: int, now: float) -> None:
+        """The shortage that ended the last one may last: the core goes on meanwhile."""
+        try:
+            self._gateways[number] = self._spawn("sos.gateway", number, ("s3", "blob"))
+        except OSError as error:
+            sys.stderr.write(
+                f"sos: no gateway can be started now: {error.strerror}; trying again\n"
+            )
+            self._restarts[number] = now + _GATEWAY_BACKOFF_S[-1]
+        else:
+            del self._restarts[number]
 
     def next_due(self) -> float | None:
         """When ``check`` has to run even without a signal."""

@@ -12,7 +12,8 @@ groups:
           summary: "{{ $labels.instance }} does not answer on its admin port"
           action: "Start it again with its data directory; before any other step: sos doctor."
       - alert: SosNoLeader
-        expr: max(sos_raft_has_leader{process="core"}) == 0
+        # Nodes that all wait, damaged or empty, export no such series.
+        expr: (max(sos_raft_has_leader{process="core"}) or vector(0)) == 0
         for: 15s
         labels: {severity: page}
         annotations:
@@ -30,7 +31,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.member }} lacks acknowledged writes for 15 minutes"
+          summary: "{{ $labels.member }} is not in sync for 15 minutes: it lacks acknowledged writes, or is leaving"
           action: "sos status shows what it owes; look for resync.blob.failed in the log of the leader and of that node."
       - alert: SosDiskLow
         expr: max by (member) (sos_member_disk_low) == 1
@@ -38,7 +39,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.member }} is below its disk reserve: new writes are refused"
-          action: "Delete objects or enlarge the disk; writes come back by themselves."
+          action: "Delete objects (in a bucket with versions: versions) or enlarge the disk; writes come back by themselves."
       - alert: SosDiskFull
         expr: max by (member) (sos_member_disk_full) == 1
         labels: {severity: page}

@@ -81,7 +81,7 @@ class BlobFiles:
             threads=self._threads,
             new_name=self._new_name,
             check_space=self._check_space,
-            begun=BegunCopies(self._disk, directory, has_room=self._has_room),
+            begun=BegunCopies(self._disk, directory, has_room=self.has_room),
         )
         self._scanned: list[_SortedIds] | None = None  # by directory
         self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)  # that began before it
@@ -280,6 +280,10 @@ class BlobFiles:
         """Those of ``blob_ids`` that are here, kept from ``drop`` for 30 s; renew every 5 s."""
         return await self._threads.submit(self._pins.pin, blob_ids)
 
+    async def remove_expired_pins(self) -> None:
+        """Their files stay until then. Raises: Unavailable."""
+        await self._slow.submit(self._pins.remove_expired)
+
     # --- scan -------------------------------------------------------------------------------------
     async def inventory(
         self, after: BlobId | None, limit: int, *, comparison: str = ""
@@ -323,7 +327,6 @@ class BlobFiles:
         if dead:
             for name in FAN_OUT:
                 self._sync_names(f"{self._directory}/{name}")
-        self._pins.remove_expired()
         return sum([self._remove_temporary_directory(path, lock) for path, lock in dead])
 
     def _dead_directories(self) -> Iterator[tuple[str, Lock]]:
@@ -373,12 +376,13 @@ class BlobFiles:
         space = os.statvfs(self._directory)
         return max(space.f_bavail * space.f_frsize - self._reserve_bytes, 0)
 
-    def _has_room(self) -> bool:
+    def has_room(self) -> bool:
+        """Whether a new blob is taken: more than the reserve is free."""
         return not self._reserve_bytes or self.free_bytes() > 0
 
     def _check_space(self) -> None:
         """Refuse blobs long before the journal and the catalog on the same disk run out of room."""
-        if not self._has_room():
+        if not self.has_room():
             raise DiskFull("disk nearly full: only the reserve is left")
 
     def close(self) -> None:

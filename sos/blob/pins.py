@@ -49,13 +49,14 @@ class Pins:
             yield not self._is_pinned(self._path(blob_id))
 
     def remove_expired(self) -> None:
-        """Remove the files of pins that ended."""
-        with self._locked():
-            for name in os.listdir(f"{self._directory}/{PINS}"):
-                blob_id = blob_id_of_name(name)
-                if blob_id is not None and not self._is_pinned(self._path(blob_id)):
-                    with suppress(FileNotFoundError):
-                        os.unlink(self._path(blob_id))
+        """Remove the files of pins that ended; one by one, for readers wait for the lock."""
+        for name in os.listdir(f"{self._directory}/{PINS}"):
+            blob_id = blob_id_of_name(name)
+            if blob_id is None:
+                continue
+            with self.unpinned(blob_id) as has_ended, suppress(FileNotFoundError):
+                if has_ended:
+                    os.unlink(self._path(blob_id))
 
     def _is_pinned(self, path: str) -> bool:
         try:

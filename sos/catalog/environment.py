@@ -58,6 +58,8 @@ class Cursor(Protocol):
 
     def prev(self) -> bool: ...
 
+    def last(self) -> bool: ...
+
     def iternext(self, keys: bool = ..., values: bool = ...) -> Iterator[tuple[bytes, bytes]]: ...
 
 
@@ -139,6 +141,10 @@ def copy_environment(environment: Environment, file: Path) -> None:
     try:
         environment.copyfd(descriptor, compact=True)
         os.fsync(descriptor)
+    except LmdbError as error:
+        if os.strerror(errno.EIO) in str(error):  # the binding keeps no number
+            raise OSError(errno.EIO, str(error), str(file)) from error
+        raise
     finally:
         os.close(descriptor)
 

@@ -409,6 +409,17 @@ class View(RowReader):
             page.append(records.decode_blob(row_key, value))
         return page
 
+    def last_blob(self) -> bytes:
+        """The greatest id among ``blobs``, empty if there is none: where a walk ends while newer ones are named."""
+        cursor = self._transaction.cursor()
+        has_last = cursor.prev() if cursor.set_range(keys.INLINE) else cursor.last()
+        is_blob = has_last and cursor.key().startswith(keys.BLOB)
+        return cursor.key()[keys.PREFIX_BYTES :] if is_blob else b""
+
+    def is_releasing(self) -> bool:
+        """Whether parts of an upload wait for later entries to let go of them (docs/decisions/0044)."""
+        return next(self._rows(keys.RELEASING, keys.RELEASING), None) is not None
+
     def is_counted(self, node: NodeId, blob: BlobId) -> bool:
         """Whether ``blob`` stands among what ``node`` holds or owes. True also if there is nothing to count."""
         record = self.blob(blob)

@@ -215,6 +215,12 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 what=f"{name} at {row['address']} {how} ({rest})",
                 do=_bring_back(row, status),
             )
+        elif row.get("leaving"):
+            yield Finding(
+                severity=Severity.AT_RISK,
+                what=f"{name} is leaving",
+                do=f"`sos member remove {name}` shows what that waits for; stop no node meanwhile",
+            )
         elif not row["in_sync"]:
             first = "it gets no copies before its disk has room" if _lacks_room(row) else "wait"
             yield Finding(
@@ -223,7 +229,7 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 do=f"{first}; stop no other node meanwhile",
             )
         yield from _disk(row, own=status)
-    if voters == 2 and all(row["reachable"] for row in rows):
+    if voters == len(rows) == 2 and all(row["reachable"] for row in rows):
         yield Finding(
             severity=Severity.AT_RISK,
             what="there are two members: when either fails, nothing is read or written any more",

@@ -39,6 +39,7 @@ class MemberView:
     blobs_owed: int
     bytes_owed: int
     owes_only_lost: bool = False  # blobs that no member has a good copy of: nothing to wait for
+    is_disk_low: bool = False  # it takes no blob
     since_index: int | None = None  # of the log: since when it is a member; None: not applied yet
     is_listed: bool = (
         True  # else a learner: it owes nothing yet, and misses what is named meanwhile
@@ -120,7 +121,9 @@ class CatchUp:
             return False
         running = sum(other.job_id is not None for other in self._care.values())
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        return running < _JOBS_MAX and (owes or _needs_comparison(care, now))
+        return running < _JOBS_MAX and (
+            (owes and not member.is_disk_low) or _needs_comparison(care, now)
+        )
 
     def _start(self, member: MemberView, care: _Care, now: float) -> None:
         is_full = _needs_comparison(care, now)
@@ -143,7 +146,9 @@ class CatchUp:
                 return
             care.retry_at = self._clock.monotonic() + care.pause_s
             care.pause_s = min(2 * care.pause_s, _RETRY_S_MAX)
-            why = values.get("error", f"no holder could give {failed} blobs")
+            why = values.get(
+                "error", f"no holder could give {failed} blobs, or it has no room for them"
+            )
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt = now, doubt

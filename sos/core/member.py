@@ -65,6 +65,7 @@ _EXPIRY_PERIODS: Final = (
 )
 # Then no leader answered, or this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
+_LEADER_SILENT_S: Final = 5.0  # one that stepped down for want of a majority stays connected
 _OLD_GENERATION_S: Final = 30.0  # gateways change to a new generation with their next view
 
 
@@ -418,11 +419,12 @@ class Member:
 
     @property
     def leader(self) -> str | None:
-        """Who leads, as a person may be told: the engine keeps the name of a dead leader until there is another."""
+        """Who leads, as a person may be told: the engine keeps the name of the last leader until there is another."""
         if self.raft.is_leader:
             return self.node
         leader = self.raft.leader
-        return leader if leader in self._transport.connected() else None
+        is_heard = self.raft.leader_silent_s < _LEADER_SILENT_S
+        return leader if is_heard and leader in self._transport.connected() else None
 
     def connected(self) -> tuple[str, ...]:
         """Peers with an open connection."""

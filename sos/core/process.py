@@ -27,7 +27,16 @@ from sos.core.proposer import Row
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
 from sos.disk import start_refusal
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, Corruption, FatalStop, MajorityForgot, StartRefused
+from sos.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_SHORT,
+    Corruption,
+    FatalStop,
+    MajorityForgot,
+    StartRefused,
+    is_shortage,
+)
 from sos.inherit import Inheritance
 from sos.link.path import LinkAddress
 from sos.link.protocol import Answer
@@ -266,7 +275,10 @@ class CoreProcess:
     def stop_now(self, error: BaseException) -> NoReturn:
         """End the process at once: nothing may be acknowledged after a fatal stop (design, section 11)."""
         code = EXIT_BUG
-        if isinstance(error, FatalStop | StartRefused):
+        if is_shortage(error):
+            code = EXIT_SHORT
+            log.error("core.fatal", why=str(error) or repr(error), exit_code=code)
+        elif isinstance(error, FatalStop | StartRefused):
             code = error.exit_code
             log.error("core.fatal", why=str(error), exit_code=code)
         elif isinstance(error, Corruption):

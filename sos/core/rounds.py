@@ -172,6 +172,9 @@ class Rounds:
         self._stopped.look(node.store.reading_processes())
         with node.store.view() as view:
             digests = view.digests()
+            if node.raft.is_leader and view.is_releasing():
+                # Any entry lets go of more; on full disks no client makes one.
+                self._propose(RaiseSweepFloor(floor_index=view.sweep_floor()))
         # The newest entry, too: a cluster at rest compares all that it has.
         self._digests = {**dict(digests.kept), digests.applied_index: digests.chain}
         self._check_digests()

@@ -51,6 +51,7 @@ def member_views(member: Member) -> list[MemberView]:
                         others=others,
                         lost=None if beyond is None else beyond.lost,
                     ),
+                    is_disk_low=report is not None and report.is_disk_low,
                     since_index=None if copies is None else copies.since_index,
                     is_listed=node in listed and node in owing,
                 )

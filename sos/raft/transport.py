@@ -34,6 +34,7 @@ from typing import Final
 
 from sos.clock import Clock, IdSource
 from sos.limits import CLOCK_SKEW_S_MAX, PEER_PING_S
+from sos.listening import Listener
 from sos.raft import epochs
 from sos.raft.api import NodeId
 from sos.raft.boots import PeerBoots
@@ -54,8 +55,8 @@ from sos.raft.handshake import (
 )
 from sos.raft.joining import Joins
 from sos.raft.links import FormationHandler, LinkStatus, RaftHandler, TransportSettings
-from sos.raft.listening import Listener
 from sos.raft.messages import MessageRefused
+from sos.sockets import adopt
 from sos.telemetry import Seldom, log
 
 _TICK_S: Final = PEER_PING_S / 2
@@ -82,7 +83,7 @@ class NodeTransport:
         self.refused_frames = 0  # wrong MAC, replayed, too long, not of the schema
         self.refused_connections = 0  # either side refused, or there was no proof of the key
         self._key = key
-        self._listener = Listener(listener, self._accepted)
+        self._listener = Listener(listener, self._adopt, name="transport")
         self._clock = clock
         self._ids = ids
         self._settings = settings or TransportSettings()
@@ -460,6 +461,14 @@ class NodeTransport:
         )
         self._pending[connection] = None
         return connection
+
+    async def _adopt(self, sock: socket.socket) -> None:
+        connection = self._accepted()
+        try:
+            await adopt(sock, connection)
+        except OSError as error:
+            sock.close()
+            connection.close(Ended(f"connection lost: {error}"))
 
     def _accepted(self) -> Connection:
         self._make_room()

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import resource
+from collections import Counter
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from sos.limits import DRAIN_S_MAX, HEADERS_S_MAX, LISTEN_BACKLOG
+from sos.listening import Listener
 from sos.s3.connection import LINGER_S_MAX, Connection
 from sos.s3.errors import SlowDown
 from sos.s3.wire import render_head
@@ -96,6 +99,8 @@ class HttpServer:
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
+        self._tls_ports: list[tuple[Listener, socket.socket]] = []
+        self._handshakes: Counter[type] = Counter()  # under way, by what they become
         self._idle = asyncio.Event()
         self._idle.set()
         self._is_draining = False
@@ -104,14 +109,15 @@ class HttpServer:
     async def listen(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Serve a listening socket that somebody else bound."""
         loop = asyncio.get_running_loop()
-        server = await loop.create_server(
-            self._make_connection,
-            sock=listener,
-            ssl=tls,
-            backlog=LISTEN_BACKLOG,
-            ssl_handshake_timeout=HEADERS_S_MAX if tls is not None else None,
-        )
-        self._servers.append(server)
+        if tls is None:
+            server = await loop.create_server(
+                self._make_connection, sock=listener, backlog=LISTEN_BACKLOG
+            )
+            self._servers.append(server)
+        else:  # the loop's own server tells of nobody before the handshake is over
+            accepting = Listener(listener, partial(self._shake_hands, tls), name="s3")
+            accepting.start(loop)
+            self._tls_ports.append((accepting, listener))
         if self._sweep_handle is None:
             self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
 
@@ -119,6 +125,9 @@ class HttpServer:
         """Accept nothing more, let requests under way be answered, cut off what is left after ``drain_s``."""
         for server in self._servers:
             server.close()
+        for accepting, listener in self._tls_ports:
+            await accepting.stop()
+            listener.close()
         self._is_draining = True
         for connection in list(self._connections):
             connection.start_draining()
@@ -139,16 +148,34 @@ class HttpServer:
         """The connections that are open now."""
         return list(self._connections)
 
+    async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
+        """Who is still silent holds a descriptor, too."""
+        protocol = self._make_connection()
+        kind = type(protocol)
+        if kind is _Refusal and self._handshakes[kind] >= _REFUSED_MAX:
+            sock.close()
+            return
+        self._handshakes[kind] += 1
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: protocol, sock, ssl=tls, ssl_handshake_timeout=HEADERS_S_MAX
+            )
+        except OSError:  # also of TLS, and its deadline
+            sock.close()
+        finally:
+            self._handshakes[kind] -= 1
+
     def _make_connection(self) -> asyncio.Protocol:
         # Asked anew each time: the limit of a running process can be changed.
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if len(self._connections) < min(limit // _CLIENTS_SHARE, _CLIENTS_MAX):
+        count = len(self._connections) + self._handshakes[_Client]
+        if count < min(limit // _CLIENTS_SHARE, _CLIENTS_MAX):
             loop = asyncio.get_running_loop()
             return _Client(self._handler, loop, self._remember, self._forget)
         now = asyncio.get_running_loop().time()
         if now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
-            log.warning("s3.crowded", connections=len(self._connections), descriptors_max=limit)
+            log.warning("s3.crowded", connections=count, descriptors_max=limit)
         return _Refusal(self._refused)
 
     def _remember(self, connection: Connection) -> None:

@@ -175,6 +175,10 @@ class Puller:
     ) -> None:
         try:
             for group in queue:
+                if not self._files.has_room():
+                    await self._without_room(group, done)
+                    changed.set()
+                    continue
                 here = await self._together(group)
                 done += [Pulled(r.blob, is_here=True) for r, _ in group.blobs if r.blob in here]
                 changed.set()
@@ -184,6 +188,13 @@ class Puller:
                         changed.set()
         finally:
             changed.set()
+
+    async def _without_room(self, group: _Group, done: list[Pulled]) -> None:
+        """Nothing is fetched only to be thrown away; what lies here already may still be found sound."""
+        absent = set(await self._files.absent([record.blob for record, _ in group.blobs]))
+        for record, holders in group.blobs:
+            is_here = record.blob not in absent and await self._one(record, holders)
+            done.append(Pulled(record.blob, is_here))
 
     async def _together(self, group: _Group) -> frozenset[BlobId]:
         """Those of ``group`` that came in one bundle; the others must be pulled one by one."""

@@ -125,12 +125,12 @@ class Resync:
         if not found:
             raise Unavailable(f"{node} is no member")
         # After a barrier: a leader that is behind would miss blobs that the member is listed for, and lost.
-        copies, blobs = await self._access.read(
-            lambda view: (view.member_copies(node), view.counters().blob_count)
+        copies, blobs, last = await self._access.read(
+            lambda view: (view.member_copies(node), view.counters().blob_count, view.last_blob())
         )
         owed = 0 if copies is None else copies.blobs_owed
         progress = _Progress(report, rows=blobs if full else owed)
-        missing = self._compare(found[0], progress) if full else self._owed(node, progress)
+        missing = self._compare(found[0], last, progress) if full else self._owed(node, progress)
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
                 slots, loop = asyncio.Semaphore(_BATCHES_MAX), asyncio.get_running_loop()
@@ -188,14 +188,17 @@ class Resync:
             await asyncio.sleep(_REST_S)
 
     async def _compare(
-        self, member: PeerAddress, progress: _Progress
+        self, member: PeerAddress, last: bytes, progress: _Progress
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
-        """Blobs that the catalog names and the member lacks, or has without being listed as a holder."""
+        """Blobs up to ``last`` that the catalog names and the member lacks, or has without being listed as a holder.
+
+        Newer ones are in no inventory of this moment; which of them it misses, its owed list says.
+        """
         present = self._inventory(member)
         current = await anext(present, None)
         after = b""
         while True:
-            page = self._access.peek(_named_page(after))
+            page = self._access.peek(_named_page(after, last))
             for record in page:
                 while current is not None and current < record.blob:
                     current = await anext(present, None)  # not named: the sweep's business
@@ -255,8 +258,8 @@ def _owed_page(node: NodeId, after: bytes) -> Callable[[View], list[OwedBlob]]:
     return lambda view: view.owed(node, after, ROWS)
 
 
-def _named_page(after: bytes) -> Callable[[View], list[BlobRecord]]:
-    return lambda view: view.blobs(after, ROWS)
+def _named_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:
+    return lambda view: [record for record in view.blobs(after, ROWS) if record.blob <= last]
 
 
 def _first(group: ExceptionGroup[Exception]) -> Exception:

@@ -200,13 +200,19 @@ class Scrub:
         )
 
     async def _read_all(self, position: Position, pace: Pace | None) -> None:
-        """Every replica counted here, by id, then every record; from ``position`` on."""
+        """Every replica counted here, by id, then every record; from ``position`` on.
+
+        Blobs that are named meanwhile wait for the next pass: clients may write faster than this reads.
+        """
+        last = self._access.peek(lambda view: view.last_blob())
         while await self._may_go_on(position, pace):
             if position.is_in_catalog:
                 if not await self._check_records(position, pace):
                     return
                 continue
+            await asyncio.sleep(0)  # requests go first, also where nothing is here to read
             page = self._access.peek(_named_page(position.after))
+            page = [record for record in page if record.blob <= last]
             mine = [_expected(record) for record in page if self._self_id in record.holders]
             if pace is None:
                 await self._read_fast(mine, position)
@@ -330,7 +336,9 @@ class Scrub:
 
     async def _settle(self) -> None:
         """Look what became of each find, and of what had no copy left."""
-        for blob in {*self._open, *self._damaged.blobs}:
+        for number, blob in enumerate({*self._open, *self._damaged.blobs}, start=1):
+            if number % _PAGE == 0:
+                await asyncio.sleep(0)  # requests go first
             record = self._access.peek(lambda view, blob=blob: view.blob(blob))  # type: ignore[misc]
             self._damaged.note(blob, record)
             expected = self._open.get(blob)
@@ -363,7 +371,8 @@ class Scrub:
                 self._owed_after = page[-1].blob if len(page) == _PAGE else b""
                 if self._now is None:
                     await self._settle()
-                await self._damaged.find_names()
+                if not self._owed_after:  # once for all pages: it looks through every key
+                    await self._damaged.find_names()
                 report(self.values())
             except Unavailable as error:
                 log.info("scrub.unseen", why=str(error))

@@ -119,8 +119,7 @@ class SnapshotServer:
             await exchange.answer(Status.NOT_HERE)
             return
         try:
-            now_ns = self._clock.wall_ms() * 1_000_000
-            os.utime(descriptor, ns=(now_ns, now_ns))
+            self._touch(descriptor)
             size_bytes = os.fstat(descriptor).st_size
             pieces = self._pieces(descriptor, int(offset))
             await exchange.answer_body(pieces, size_bytes=size_bytes)
@@ -129,8 +128,13 @@ class SnapshotServer:
         # Read to its end: the room is free for the next. In a thread: unlinking 5 GiB took 846 ms.
         await asyncio.to_thread(_unlink, path)
 
+    def _touch(self, descriptor: int) -> None:
+        now_ns = self._clock.wall_ms() * 1_000_000
+        os.utime(descriptor, ns=(now_ns, now_ns))
+
     async def _pieces(self, descriptor: int, offset: int) -> AsyncIterator[tuple[bytes, int]]:
         while piece := await asyncio.to_thread(os.pread, descriptor, BLOCK_BYTES, offset):
+            self._touch(descriptor)  # a large one takes longer than an unread one is kept
             await self._courtesy.take(len(piece))
             yield piece, crc64nvme(piece)
             offset += len(piece)

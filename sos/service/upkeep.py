@@ -32,6 +32,7 @@ _BEGUN_S: Final = (
     600.0  # so long a copy that was interrupted may wait for the next attempt, at least
 )
 _BAD_S: Final = 600.0  # between two looks at what is in quarantine
+_PINS_S: Final = 60.0
 _INDEX_BYTES: Final = 8  # a blob id starts with the applied index at which its upload began
 
 
@@ -65,6 +66,8 @@ class Upkeep:
         self._sweep_at_s = clock.monotonic()
         self._forget_at_s = clock.monotonic()
         self._tidy_at_s = clock.monotonic()
+        self._unpin_at_s = clock.monotonic()
+        self._orphans: deque[tuple[float, BlobId]] = deque()  # when a sweep found them
         self.unlinked = 0
         self.swept = 0
 
@@ -76,6 +79,7 @@ class Upkeep:
                 await self.unlink_forgotten()
                 await self.sweep()
                 await self.forget_begun()
+                await self._remove_expired_pins()
                 await self._remove_unread()
                 await self.tidy_quarantine()
             except (Unavailable, DiskFull) as error:
@@ -128,6 +132,12 @@ class Upkeep:
             self._forget_at_s = now + _BEGUN_S
             await self._files.forget_begun()
 
+    async def _remove_expired_pins(self) -> None:
+        now = self._clock.monotonic()
+        if now >= self._unpin_at_s:
+            self._unpin_at_s = now + _PINS_S
+            await self._files.remove_expired_pins()
+
     async def tidy_quarantine(self) -> None:
         """Free the room of bad copies once a write quorum has good ones, or nothing names their blob any more."""
         now = self._clock.monotonic()
@@ -161,9 +171,17 @@ class Upkeep:
         return found
 
     async def sweep(self) -> None:
-        """Unlink files below the sweep floor of the applied state that no row names."""
+        """Unlink files below the sweep floor of the applied state that no row names.
+
+        After the same delay as forgotten ones: an old blob that was forgotten a moment ago is among them.
+        """
         now = self._clock.monotonic()
-        if now < self._sweep_at_s:
+        while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
+            _, blob = self._orphans.popleft()
+            if not await self._files.absent([blob]) and await self._files.drop(blob):
+                self.swept += 1
+                log.info("upkeep.orphan.swept", blob=blob.hex())
+        if now < self._sweep_at_s or self._orphans:
             return
         floor = self._access.peek(lambda view: view.sweep_floor())
         if floor <= self._swept_floor:
@@ -174,10 +192,9 @@ class Upkeep:
         while True:
             page = await self._files.inventory(after, _PAGE)
             below = [blob for blob in page if blob[:_INDEX_BYTES] < limit]
-            for blob in self._access.peek(partial(_unnamed, blobs=below)):
-                if await self._files.drop(blob):
-                    self.swept += 1
-                    log.info("upkeep.orphan.swept", blob=blob.hex())
+            unnamed = self._access.peek(partial(_unnamed, blobs=below))
+            found_at = self._clock.monotonic()
+            self._orphans.extend((found_at, blob) for blob in unnamed)
             if len(page) < _PAGE or len(below) < len(page):
                 break
             after = page[-1]

@@ -121,6 +121,7 @@ class _Verification:
             self._damage(
                 "catalog", "catalog/current", "missing, and the journal beside it is not empty"
             )
+            self._note("blobs", "blobs", "not read: only the catalog says what they should be")
         return self._report
 
     def _found(self, finding: Finding) -> None:
@@ -141,6 +142,9 @@ class _Verification:
             raise
         except (StartRefused, FatalStop) as error:
             self._damage("identity", "identity", _short(error))
+            self._note(
+                "identity", "identity", "without it, journal, catalog and blobs were not read"
+            )
             return None
         if found is None:
             self._note("identity", "identity", "none: this node never started, or was emptied")

@@ -438,7 +438,8 @@ def test_a_refused_peer_that_keeps_dialing_costs_no_descriptor() -> None:
 
 def test_no_pickle_is_imported_by_the_transport() -> None:
     """P20: no pickle is reachable from a socket: one would run what a stranger sends."""
-    for name in ("handshake", "frames", "connection", "dialing", "listening", "transport"):
+    for name in ("handshake", "frames", "connection", "dialing", "transport"):
         module = sys.modules[f"sos.raft.{name}"]
         assert "pickle" not in vars(module)
+    assert "pickle" not in vars(sys.modules["sos.listening"])
     assert CHANNEL_PING == 0

@@ -5,16 +5,22 @@ from __future__ import annotations
 import os
 import resource
 import select
+import signal
 import socket
+import ssl
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+from sos.errors import EXIT_SHORT
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
-from tests.integration.cluster import Cluster, TestNode
+from tests.compat.raw import Credentials, RawClient
+from tests.compat.tls import make_certificate
+from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
     KIB,
@@ -272,3 +278,61 @@ def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster:
         wait_in_sync(cluster, each)
     keys = ("while-crowded", "after-crowd", "while-exhausted", "after-exhaustion")
     check_all(cluster, dict.fromkeys(keys, LARGE))
+
+
+def test_handshakes_that_never_come_leave_descriptors_for_blobs(tmp_path: Path) -> None:
+    """Scenario 44 with TLS: a client counted only once it had shaken hands, and silent ones took every descriptor."""
+    certificate, key = make_certificate(tmp_path)
+    flags = ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
+    with Cluster(tmp_path / "cluster", count=1, flags=flags) as alone, ExitStack() as stack:
+        alone.start()
+        (node,) = alone.nodes
+        trusted = ssl.create_default_context(cafile=str(certificate))
+        credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+        client = stack.enter_context(RawClient("127.0.0.1", node.s3_port, credentials, tls=trusted))
+        assert client.request("PUT", "/bucket").status == 200
+        gateway = node.children()["gateway-0"]
+        resource.prlimit(gateway, resource.RLIMIT_NOFILE, (200, 200))
+
+        with ExitStack() as crowd:
+            _newcomers(node, 300, crowd)
+            until(lambda: "s3.crowded" in node.log_path.read_text(), "it says so", 5.0)
+            assert client.request("PUT", "/bucket/blob", body=LARGE).status == 200
+
+        until(lambda: len(os.listdir(f"/proc/{gateway}/fd")) < 60, "they are gone", 5.0)
+        with RawClient("127.0.0.1", node.s3_port, credentials, tls=trusted) as later:
+            assert later.request("GET", "/bucket/blob").body == LARGE
+
+
+def test_a_core_without_descriptors_does_not_blame_its_disk(tmp_path: Path) -> None:
+    """Scenario 44: it cannot open its vote; after two such ends with 74 it would have refused to start."""
+    with Cluster(tmp_path) as three:
+        three.start()
+        leader = three.leader()
+        node = next(one for one in three.nodes if one is not leader)
+        assert node.process is not None
+        resource.prlimit(node.children()["core"], resource.RLIMIT_NOFILE, (3, 3))
+
+        leader.kill()
+
+        assert node.process.wait(timeout=30) == EXIT_SHORT
+        node.process = None
+        assert not (node.data / "blobs" / "disk-errors").exists()
+
+
+def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -> None:
+    """Scenarios 44, 90: the supervisor ended, and took a sound core along."""
+    with Cluster(tmp_path, count=1) as alone:
+        alone.start()
+        (node,) = alone.nodes
+        assert node.process is not None
+        before = node.children()
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+
+        os.kill(before["gateway-0"], signal.SIGKILL)
+
+        until(lambda: "no gateway can be started" in node.log_path.read_text(), "it says so", 10.0)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+        make_bucket(node)
+        assert node.children()["core"] == before["core"]

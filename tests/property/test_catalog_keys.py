@@ -58,6 +58,10 @@ class FakeCursor:
         self.at = max(self.at - 1, 0)
         return self.at > 0
 
+    def last(self) -> bool:
+        self.at = len(self.rows) - 1
+        return bool(self.rows)
+
     def iternext(self, keys: bool = True, values: bool = True) -> Iterator[tuple[bytes, bytes]]:
         yield from self.rows[self.at :]
 

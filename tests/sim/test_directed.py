@@ -19,7 +19,7 @@ from sos.service.requests import CopyRequest, Found, PutRequest, Target
 from tests.crash.calls import PATHS, Run
 from tests.crash.uploads import upload
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
-from tests.sim.nodes.cluster import ACCESS_KEY
+from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
 from tests.sim.nodes.schedule import listening
 from tests.sim.nodes.streams import End
 
@@ -279,3 +279,20 @@ def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing(
         assert cluster.world.counts["deduplicated"] == 1
         assert found[0].record.etag == etag_of(b"second")
         cluster.watch.check()
+
+
+def test_a_minority_of_two_tells_of_no_leader() -> None:
+    """Scenario 20: the follower stayed connected to who had led, and the alert for no leader never fired."""
+    cluster = Cluster(1, nodes=5)
+    with listening(cluster), closing(cluster):
+        cluster.start()
+        assert cluster.world.wait_for(cluster.is_whole, 30.0)
+        leader = cluster.leader()
+        follower, *others = (one for one in cluster.machines.values() if one is not leader)
+        for machine in others:
+            machine.kill()
+
+        cluster.world.run_for(10.0)
+
+        assert follower.member is not None
+        assert follower.member.leader is None

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from pathlib import Path
+from typing import Any, Final
 
 import pytest
 
+from sos.blob.layout import PINS
+from sos.catalog import upload_writer
+from sos.catalog.model import StoredHeaders
 from sos.errors import EXIT_DISK, Unavailable
+from sos.gateway import UseCases
 from sos.limits import KIB
 from sos.raft.vote import VOTE_NAME
-from tests.crash.calls import Run, _read
+from sos.service.requests import CreateUploadRequest
+from tests.crash.calls import Run, _read, _target
+from tests.sim.nodes.clients import Body, body_of
 from tests.sim.nodes.machine import SYNC_S, Machine
 
 _BLOB_BYTES: Final = 20_000
@@ -136,3 +143,57 @@ def test_a_failed_sync_ends_its_process(run: Run, operation: str, part: str) -> 
     assert cluster.world.counts[f"exit_{EXIT_DISK}"] == 1
     failing.kill(power=True)
     run.check_everywhere()
+
+
+def test_a_member_without_room_is_not_asked_again_and_again(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenario 37: each attempt goes through all that it owes."""
+    world, (run.asked, low, _) = run.cluster.world, run.roles()
+    free_bytes[low.name] = _LOW_BYTES
+    world.run_for(2.0)
+    _put_s(run, "owed")
+
+    world.run_for(10.0)
+
+    assert not world.counts["core.resync.failed"]
+
+
+def test_the_parts_of_a_large_upload_go_although_nobody_writes(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 38: an entry lets go of so many only, and on full disks no client makes the next one."""
+    monkeypatch.setattr(upload_writer, "PARTS_RELEASED_MAX", 1)
+    target, store = _target("parts"), run.machine.store
+    request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
+    upload = run.ask(lambda cases: cases.uploads.create(request)).upload
+    found = run.ask(lambda cases: cases.uploads.find(target, upload))
+
+    def put_part(number: int, cases: UseCases) -> Any:
+        body = Body(body_of(number, _BLOB_BYTES), 0.0, tells_length=True)
+        return cases.uploads.put_part(target, found, number, body, is_checksum_sent=False)
+
+    for number in range(1, 6):
+        run.ask(partial(put_part, number))
+
+    run.ask(lambda cases: cases.uploads.abort(target, upload))
+    run.cluster.world.run_for(8.0)
+
+    assert store is not None
+    with store.view() as view:
+        assert view.counters().forgotten_count == 5
+
+
+def test_pins_that_ended_leave_no_file(run: Run) -> None:
+    """P18: each long read left one for each of its blobs, until the gateway started again."""
+    run.roles()
+    files = run.machine.gateways[0].parts
+    assert files is not None
+    assert run.machine.store is not None
+    with run.machine.store.view() as view:
+        (row,) = view.blobs()
+    pin = Path(run.machine.blobs, PINS, row.blob.hex())
+    run.ask(lambda _: files.files.pin([row.blob]))
+    assert pin.exists()
+
+    assert run.cluster.world.wait_for(lambda: not pin.exists(), 70.0, step_s=1.0)

@@ -49,6 +49,15 @@ def _status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
     }
 
 
+def test_members_that_come_and_go_are_told_as_that() -> None:
+    """A third one that is being admitted is not to be added, and one that leaves is never compared again."""
+    healing = _row("n3", voter=False, in_sync=False, blobs_owed=None)
+    assert "third" not in str(diagnose(_status(_row("n1"), _row("n2"), healing)))
+    leaving = _row("n4", leaving=True, in_sync=False, blobs_owed=None)
+    (finding,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3"), leaving))
+    assert "`sos member remove n4`" in finding.do
+
+
 def test_a_sound_cluster_has_no_finding() -> None:
     """No false alarm: an operator who is woken for nothing stops looking."""
     assert diagnose(_status()) == []

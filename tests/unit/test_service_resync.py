@@ -86,6 +86,9 @@ class FakeCatalog:
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
         return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
 
+    def last_blob(self) -> bytes:
+        return max(self.rows, default=b"")
+
     def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
         names = [name for name in sorted(self.owes) if name > after][:limit]
         return [OwedBlob(blob=name, size_bytes=self.owes[name]) for name in names]
@@ -164,6 +167,7 @@ class FakeDisk:
     at_once: int = 0
     at_once_max: int = 0
     on_pull: Callable[[BlobId], None] = lambda _: None
+    is_low: bool = False
 
     def __post_init__(self) -> None:
         self.bundles = FakeBundles(self)
@@ -187,6 +191,9 @@ class FakeDisk:
 
     async def absent(self, names: Sequence[BlobId]) -> list[BlobId]:
         return [name for name in names if name not in self.here]
+
+    def has_room(self) -> bool:
+        return not self.is_low
 
     async def drop(self, name: BlobId) -> bool:
         self.here.discard(name)
@@ -297,6 +304,38 @@ def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) 
 
     assert sorted(bed.disk.pulled) == [blob(n) for n in sorted(named - here)]
     assert bed.catalog.owes == {}
+
+
+def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
+    """The inventory is of its beginning: every newer blob was read again by the member, for as long as clients wrote."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 600), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+    inventory = bed.peers.inventory
+
+    async def while_clients_write(*given: Any, **more: Any) -> list[BlobId]:
+        page = await inventory(*given, **more)
+        bed.catalog.name(*range(600, 1500), holders=(N1, N2))
+        bed.disk.here = set(bed.catalog.rows)
+        await bed.leaders_view.read(lambda _: None)
+        return page
+
+    with patch.object(bed.peers, "inventory", while_clients_write):
+        asyncio.run(bed.resync.run(N2, full=True, report=bed.progress.append))
+
+    assert bed.peers.requests == []
+
+
+def test_a_member_without_room_fetches_nothing() -> None:
+    """Scenario 37: all that it lacks was sent to it twice, and thrown away; what lies there already it tells."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3)
+    bed.disk.here, bed.disk.is_low = {blob(2)}, True
+
+    values = asyncio.run(bed.resync.run(N2, full=True, report=bed.progress.append))
+
+    assert (values["blobs_done"], values["failed"]) == (1, 2)
+    assert (bed.disk.pulled, bed.disk.bundles.asked) == ([], [])
 
 
 def test_all_pages_belong_to_one_comparison_and_to_no_other() -> None:

@@ -61,6 +61,9 @@ class Catalog:
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
         return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
 
+    def last_blob(self) -> bytes:
+        return max(self.rows, default=b"")
+
     def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
         names = [b for b in sorted(self.rows) if node not in self.rows[b].holders and b > after]
         return [OwedBlob(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
@@ -251,6 +254,27 @@ def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: b
     assert (values["repaired"], values["unrepaired"]) == (1, 0)
 
 
+def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Above its pace it followed the newest blobs for ever, and never came to the records, or to old blobs again."""
+    blobs = bed.catalog.blobs
+
+    def growing(after: bytes, limit: int) -> list[BlobRecord]:
+        first = 1 + len(bed.catalog.rows)
+        assert first < 10 * limit, "it does not end"
+        for number in range(first, first + limit):
+            row = replace(bed.catalog.rows[blob(1)], blob=blob(number), holders=(N2,))
+            bed.catalog.rows[row.blob] = row
+        return blobs(after, limit)
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        monkeypatch.setattr(bed.catalog, "blobs", growing)
+        return await bed.scrub.run_now(bed.reports.append)
+
+    assert bed.run(work())["last_blobs"] == 1
+    assert bed.catalog.checked
+
+
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
     """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
 
@@ -337,6 +361,7 @@ def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
         bed.path(1).unlink()
         await bed.store(2, 20 * KIB)
         bed.path(2).unlink()
+        await bed.store(3, 20 * KIB, holders=(N2,))  # where the pass ends
         rows = dict(bed.catalog.rows)
         page = [rows[blob(1)], rows[blob(2)]]
         del bed.catalog.rows[blob(2)]

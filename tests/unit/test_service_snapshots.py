@@ -18,6 +18,7 @@ from sos.blob.peer_client import PeerClient
 from sos.blob.peer_errors import NotHere, PeerUnreachable
 from sos.blob.wire import Status
 from sos.catalog.commands import CreateBucket
+from sos.catalog.environment import LmdbError, copy_environment
 from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
@@ -363,6 +364,17 @@ def test_an_io_error_in_a_copy_ends_the_process(
     with pytest.raises(FatalStop) as stop:
         asyncio.run(run())
     assert stop.value.exit_code == EXIT_DISK
+
+
+def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
+    """Scenario 40: its errors have no number."""
+
+    def copyfd(*_: object, **__: object) -> None:
+        raise LmdbError(f"mdb_env_copyfd2: {os.strerror(errno.EIO)}")
+
+    with pytest.raises(OSError, match="copyfd") as raised:
+        copy_environment(cast(Any, SimpleNamespace(copyfd=copyfd)), tmp_path / "copy")
+    assert raised.value.errno == errno.EIO
 
 
 def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:

@@ -116,6 +116,9 @@ class Bed:
         asyncio.run(self.upkeep.unlink_forgotten())
 
     def sweep(self) -> None:
+        """It finds orphans, and after the delay they go."""
+        asyncio.run(self.upkeep.sweep())
+        self.clock.advance(10.1)
         asyncio.run(self.upkeep.sweep())
 
 
@@ -212,6 +215,18 @@ def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
 
     assert bed.files.here == {named, young}
     assert bed.upkeep.swept == 1
+
+
+def test_the_sweep_waits_for_readers_on_their_way() -> None:
+    """Design 9: an old blob that was replaced a moment ago looks like an orphan."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor = {blob(5)}, 10
+
+    for _ in range(2):
+        asyncio.run(bed.upkeep.sweep())
+        bed.clock.advance(9.9)
+
+    assert bed.files.here == {blob(5)}
 
 
 def test_the_sweep_goes_through_all_pages() -> None:

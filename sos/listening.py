@@ -8,11 +8,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
 
-from sos.raft.connection import Connection, Ended
-from sos.sockets import adopt
 from sos.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
@@ -21,11 +19,18 @@ _SHORT_OF: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.E
 
 
 class Listener:
-    """``connection()`` makes the protocol of an accepted socket."""
+    """``adopt(socket)`` hands an accepted socket to the loop, or closes it. ``name``: of the port, for the log."""
 
-    def __init__(self, sock: socket.socket, connection: Callable[[], Connection]) -> None:
+    def __init__(
+        self,
+        sock: socket.socket,
+        adopt: Callable[[socket.socket], Coroutine[Any, Any, None]],
+        *,
+        name: str,
+    ) -> None:
         self._socket = sock
-        self._new_connection = connection
+        self._adopt = adopt
+        self._name = name
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: dict[asyncio.Task[None], socket.socket] = {}
         self._pause: asyncio.TimerHandle | None = None
@@ -67,14 +72,6 @@ class Listener:
             self._tasks[task] = sock
             task.add_done_callback(self._adopted)
 
-    async def _adopt(self, sock: socket.socket) -> None:
-        connection = self._new_connection()
-        try:
-            await adopt(sock, connection)
-        except OSError as error:
-            sock.close()
-            connection.close(Ended(f"connection lost: {error}"))
-
     def _adopted(self, task: asyncio.Task[None]) -> None:
         sock = self._tasks.pop(task)
         if task.cancelled():
@@ -85,7 +82,7 @@ class Listener:
         assert self._loop is not None
         if not self._is_short:
             self._is_short = True
-            log.error("transport.accept.paused", why=str(error))
+            log.error(f"{self._name}.accept.paused", why=str(error))
         self._loop.remove_reader(self._socket)
         self._pause = self._loop.call_later(_PAUSE_S, self._resume)
 
