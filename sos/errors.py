@@ -13,6 +13,7 @@ EXIT_REMOVED: Final = (
     77  # EX_NOPERM: a committed member list removed this node: starting it again is of no use
 )
 EXIT_BUG: Final = 70  # EX_SOFTWARE: an invariant of ours is broken; stopping keeps replicas equal
+_SHORT_OF: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"
@@ -98,8 +99,8 @@ class FatalStop(SosError):
 def is_shortage(error: BaseException | None) -> bool:
     """Whether ``error``, or what caused it, is a lack of descriptors or memory: no disk and no bug is to blame."""
     while error is not None:
-        is_files = isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE)
-        if is_files or isinstance(error, MemoryError):
+        is_told = isinstance(error, OSError) and error.errno in _SHORT_OF
+        if is_told or isinstance(error, MemoryError):
             return True
         error = error.__cause__
     return False

@@ -27,10 +27,12 @@ class Listener:
         adopt: Callable[[socket.socket], Coroutine[Any, Any, None]],
         *,
         name: str,
+        accepts_per_turn: int = _ACCEPTS_PER_TURN,
     ) -> None:
         self._socket = sock
         self._adopt = adopt
         self._name = name
+        self._accepts_per_turn = accepts_per_turn
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: dict[asyncio.Task[None], socket.socket] = {}
         self._pause: asyncio.TimerHandle | None = None
@@ -56,7 +58,7 @@ class Listener:
     def _accept(self) -> None:
         if self._loop is None:
             return
-        for _ in range(_ACCEPTS_PER_TURN):
+        for _ in range(self._accepts_per_turn):
             try:
                 sock, _ = self._socket.accept()
             except (BlockingIOError, InterruptedError):

@@ -19,6 +19,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from enum import Enum
 from types import FrameType
 from typing import Final
@@ -235,16 +236,15 @@ class Node:
         memory, descriptors = prepare(
             self.config, gateway=gateway, sockets=sockets, link_token=self._link_token
         )
-        log = None if self._log_path is None else open(self._log_path, "ab", opener=_open_private)  # noqa: SIM115
-        output = None if log is None else log.fileno()
-        start = _fork if can_fork() else _spawn
-        try:
-            process = start(module, memory, descriptors, output)
-        finally:
-            os.close(memory)
-            if log is not None:
-                log.close()
-        return _Child(process)
+        with ExitStack() as stack:
+            stack.callback(os.close, memory)
+            output = None
+            if self._log_path is not None:
+                output = stack.enter_context(
+                    open(self._log_path, "ab", opener=_open_private)
+                ).fileno()
+            start = _fork if can_fork() else _spawn
+            return _Child(start(module, memory, descriptors, output))
 
     # --- life -------------------------------------------------------------------------------------
     def kill(self) -> None:

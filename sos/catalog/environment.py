@@ -111,8 +111,18 @@ def open_writer(directory: Path) -> Environment:
         )
     except lmdb.DiskError as error:  # a full disk is no damage
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
+    except LmdbError as error:  # nor is a shortage
+        _raise_numbered(error, directory, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
+        raise
     os.chmod(directory / DATA_FILE, 0o600)
     return environment
+
+
+def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
+    """Raises: OSError, if ``error`` is one of ``numbers``; the binding keeps only their words."""
+    for number in numbers:
+        if os.strerror(number) in str(error):
+            raise OSError(number, str(error), str(path)) from error
 
 
 def open_reader(directory: Path) -> Environment:
@@ -142,8 +152,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
         environment.copyfd(descriptor, compact=True)
         os.fsync(descriptor)
     except LmdbError as error:
-        if os.strerror(errno.EIO) in str(error):  # the binding keeps no number
-            raise OSError(errno.EIO, str(error), str(file)) from error
+        _raise_numbered(error, file, errno.EIO)
         raise
     finally:
         os.close(descriptor)

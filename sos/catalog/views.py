@@ -411,10 +411,13 @@ class View(RowReader):
 
     def last_blob(self) -> bytes:
         """The greatest id among ``blobs``, empty if there is none: where a walk ends while newer ones are named."""
+        if not self._state.blob_count:
+            return b""
         cursor = self._transaction.cursor()
         has_last = cursor.prev() if cursor.set_range(keys.INLINE) else cursor.last()
-        is_blob = has_last and cursor.key().startswith(keys.BLOB)
-        return cursor.key()[keys.PREFIX_BYTES :] if is_blob else b""
+        if not has_last or not cursor.key().startswith(keys.BLOB):
+            raise Corruption("the last row of blobs is missing")
+        return records.decode_blob(cursor.key(), cursor.value()).blob
 
     def is_releasing(self) -> bool:
         """Whether parts of an upload wait for later entries to let go of them (docs/decisions/0044)."""

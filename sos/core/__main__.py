@@ -22,11 +22,13 @@ from sos.core.sync_times import SyncTimes, TimedDisk
 from sos.disk import SystemDisk, start_refusal
 from sos.errors import (
     EXIT_DAMAGE,
+    EXIT_SHORT,
     LOST_DIRECTORY_ADVICE,
     REJOIN_ADVICE,
     FatalStop,
     MadeByNewer,
     StartRefused,
+    is_shortage,
 )
 from sos.inherit import Inheritance, receive
 from sos.telemetry import log
@@ -72,10 +74,11 @@ def main() -> int:
         sys.stderr.write(f"sos: {refused}\n")
         return refused.exit_code
     except FatalStop as error:
-        log.error("core.fatal", why=str(error), exit_code=error.exit_code)
-        if opened is not None:
+        code = EXIT_SHORT if is_shortage(error) else error.exit_code
+        log.error("core.fatal", why=str(error), exit_code=code)
+        if opened is not None and code != EXIT_SHORT:
             _note_damage(config, opened, error)
-        return error.exit_code
+        return code
 
 
 def _note_damage(

@@ -21,6 +21,8 @@ _RETRY_S: Final = 1.0
 _RETRY_S_MAX: Final = (
     30.0  # of blobs that nobody can give now: asked for again at once when members come or go
 )
+# Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
+_LOW_RETRY_S: Final = 120.0
 _COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
@@ -39,7 +41,7 @@ class MemberView:
     blobs_owed: int
     bytes_owed: int
     owes_only_lost: bool = False  # blobs that no member has a good copy of: nothing to wait for
-    is_disk_low: bool = False  # it takes no blob
+    is_disk_low: bool = False
     since_index: int | None = None  # of the log: since when it is a member; None: not applied yet
     is_listed: bool = (
         True  # else a learner: it owes nothing yet, and misses what is named meanwhile
@@ -121,9 +123,8 @@ class CatchUp:
             return False
         running = sum(other.job_id is not None for other in self._care.values())
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        return running < _JOBS_MAX and (
-            (owes and not member.is_disk_low) or _needs_comparison(care, now)
-        )
+        rests = member.is_disk_low and now - care.started < _LOW_RETRY_S
+        return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
 
     def _start(self, member: MemberView, care: _Care, now: float) -> None:
         is_full = _needs_comparison(care, now)

@@ -65,7 +65,7 @@ class LaterEpochs:
         """The log may lack the list that removed ``by``; a leader has it. Without one there is nobody to ask."""
         member = self._member
         try:
-            while not await member.passes_barrier() and member.leader is not None:
+            while not await member.passes_barrier() and member.last_leader is not None:
                 pass
             member.follow_list()
             if not self._transport.is_left_behind(epoch, by):

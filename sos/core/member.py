@@ -420,11 +420,15 @@ class Member:
     @property
     def leader(self) -> str | None:
         """Who leads, as a person may be told: the engine keeps the name of the last leader until there is another."""
+        return self.last_leader if self.raft.leader_silent_s < _LEADER_SILENT_S else None
+
+    @property
+    def last_leader(self) -> str | None:
+        """Who led last, if it is connected; it may be stalled, or lead no more."""
         if self.raft.is_leader:
             return self.node
         leader = self.raft.leader
-        is_heard = self.raft.leader_silent_s < _LEADER_SILENT_S
-        return leader if is_heard and leader in self._transport.connected() else None
+        return leader if leader in self._transport.connected() else None
 
     def connected(self) -> tuple[str, ...]:
         """Peers with an open connection."""

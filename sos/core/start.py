@@ -29,11 +29,13 @@ from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
+    EXIT_SHORT,
     EXIT_USAGE,
     REJOIN_ADVICE,
     Corruption,
     MadeByNewer,
     StartRefused,
+    is_shortage,
 )
 from sos.lifeline import die_with_parent
 from sos.limits import DEDUPE_ENTRIES
@@ -174,8 +176,10 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
         raise StartRefused(
             f"{path}: the disk did not answer within {_PROBE_S_MAX:.0f} s", exit_code=EXIT_DISK
         )
-    if code == EXIT_DISK:
-        raise StartRefused(f"{path} cannot be read: {text}", exit_code=EXIT_DISK)
+    if code == -signal.SIGKILL:  # damage ends LMDB by other signals
+        code, text = EXIT_SHORT, "its reader was killed, perhaps for want of memory (see `dmesg`)"
+    if code in (EXIT_DISK, EXIT_SHORT):
+        raise StartRefused(f"{path} cannot be read: {text}", exit_code=code)
     if code == EXIT_USAGE:
         raise StartRefused(text)
     if code != 0:
@@ -196,7 +200,8 @@ def _probe_and_exit(path: str, writing: int, parent: int) -> NoReturn:
         os.write(writing, str(error).encode()[:_PROBE_BYTES])
     except (Corruption, OSError, LmdbError) as error:
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
-            code = EXIT_DISK  # a full or failing disk says nothing of what is on it
+            # A full or failing disk says nothing of what is on it.
+            code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
         os.write(writing, " ".join(str(error).split()).encode()[:_PROBE_BYTES])
     finally:
         os._exit(code)

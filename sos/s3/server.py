@@ -115,7 +115,10 @@ class HttpServer:
             )
             self._servers.append(server)
         else:  # the loop's own server tells of nobody before the handshake is over
-            accepting = Listener(listener, partial(self._shake_hands, tls), name="s3")
+            # One at a time: gateways that share the socket also share a burst.
+            accepting = Listener(
+                listener, partial(self._shake_hands, tls), name="s3", accepts_per_turn=1
+            )
             accepting.start(loop)
             self._tls_ports.append((accepting, listener))
         if self._sweep_handle is None:

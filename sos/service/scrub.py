@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 _PAGE: Final = 500  # rows decoded without an await
 _LOOK_S: Final = 5.0
 _REPORT_S: Final = 0.5
+_NAMES_S: Final = 60.0
 _SETTLE_S: Final = 0.25
 _RETRY_S: Final = 60.0
 _SAVE_S: Final = 10.0  # what a restart reads again at most, at the pace
@@ -362,6 +363,7 @@ class Scrub:
 
     async def _watch(self, report: Report) -> None:
         """Tell now and then; a blob that nobody holds is owed by every member, so the owed list shows it."""
+        named_at = self._clock.monotonic()
         while True:
             try:
                 page = self._access.peek(_owed_page(self._self_id, self._owed_after))
@@ -371,8 +373,10 @@ class Scrub:
                 self._owed_after = page[-1].blob if len(page) == _PAGE else b""
                 if self._now is None:
                     await self._settle()
-                if not self._owed_after:  # once for all pages: it looks through every key
+                # Not for each page: it looks through every key.
+                if not self._owed_after or self._clock.monotonic() - named_at >= _NAMES_S:
                     await self._damaged.find_names()
+                    named_at = self._clock.monotonic()
                 report(self.values())
             except Unavailable as error:
                 log.info("scrub.unseen", why=str(error))

@@ -20,6 +20,7 @@ from sos.errors import EXIT_SHORT
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from tests.compat.raw import Credentials, RawClient
 from tests.compat.tls import make_certificate
+from tests.faults.capabilities import needs
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
@@ -336,3 +337,29 @@ def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
         make_bucket(node)
         assert node.children()["core"] == before["core"]
+
+
+@pytest.mark.parametrize(
+    "shortage", ["address space", pytest.param("killed", marks=needs("strace"))]
+)
+def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, shortage: str) -> None:
+    """Scenario 45: the catalog cannot be mapped, or the kernel kills the child that reads it first."""
+    with Cluster(tmp_path, count=1) as alone:
+        alone.start()
+        (node,) = alone.nodes
+        make_bucket(node)
+        put_ok(node, "kept", LARGE)
+        assert alone.stop_node(node) == 0
+        node.prefix = ("prlimit", f"--as={16 << 30}")
+        if shortage == "killed":
+            only = ("-P", f"{node.data}/catalog/1/data.mdb", "-o", os.devnull)
+            node.prefix = ("strace", "-D", "-f", *only, "-e", "inject=mmap:signal=SIGKILL")
+
+        alone.start_node(node)
+
+        assert node.process is not None
+        assert node.process.wait(timeout=30) == EXIT_SHORT
+        assert "Traceback" not in node.log_path.read_text()
+        node.process, node.prefix = None, ()
+        alone.start()
+        check_all(alone, {"kept": LARGE})

@@ -7,18 +7,57 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
+import pytest
+
+from sos.catalog import keys
+from sos.catalog.model import BlobId
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
 from sos.errors import Corruption
-from tests.unit.catalog_samples import Log, create_bucket, formation, inline_body, put, run
+from tests.unit.catalog_samples import (
+    Log,
+    blob_body,
+    create_bucket,
+    formation,
+    inline_body,
+    put,
+    run,
+)
 
 FLIPS = 400
 OBJECTS = 120
 BODY = b"the bytes that were acknowledged"
 DIED = {-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT}
+
+
+@pytest.mark.parametrize("at", [0, keys.PREFIX_BYTES + 7], ids=["table", "id"])
+def test_a_rotten_key_does_not_end_a_walk_early(tmp_path: Path, at: int) -> None:
+    """P12: a comparison ends at the last blob; a member would count as whole without those behind that."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket())
+    with store.view() as view:
+        assert view.last_blob() == b""
+    for number in (1, 2):
+        run(store, log, put(f"key-{number}", blob_body(number)))
+    with store.view() as view:
+        last = view.last_blob()
+        assert last == view.blobs()[-1].blob
+    store.close()
+    file, key = tmp_path / "1" / "data.mdb", keys.blob_key(BlobId(last))
+    rotten = bytearray(key)
+    rotten[at] ^= 0x10
+    file.write_bytes(file.read_bytes().replace(key, rotten))
+
+    with (
+        closing(CatalogReader(tmp_path)) as reader,
+        reader.view() as view,
+        pytest.raises(Corruption),
+    ):
+        view.last_blob()
 
 
 def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> None:

@@ -228,6 +228,17 @@ def test_blobs_that_nobody_has_make_no_loop_of_comparisons() -> None:
     assert {"node": N2, "full": False} in bed.started[count:]
 
 
+def test_a_member_that_calls_its_disk_low_is_asked_seldom() -> None:
+    """It does so until a quarter above its reserve, and takes blobs from the reserve on."""
+    bed, low = Bed(), replace(BACK, blobs_owed=1, is_disk_low=True)
+    for _ in range(300):
+        bed.update(low, after_s=1.0)
+        if bed.ends:
+            bed.ends.pop()(True, {"failed": 1})
+
+    assert 2 <= len(bed.started) <= 5
+
+
 def test_a_member_may_lack_a_blob_for_days() -> None:
     """Scenario 37: after 8.5 hours of a follower's full disk the pause overflowed, and the leader ended with 70."""
     bed, owing = Bed(), replace(BACK, blobs_owed=1)
