@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 from collections.abc import Callable
@@ -14,10 +13,7 @@ from typing import Any, Final
 import pytest
 
 from sos.blob.layout import blob_path
-from sos.blob.upload import WrittenBlob
-from sos.catalog.answers import Result
 from sos.catalog.environment import DATA_FILE
-from sos.catalog.model import Stored, StoredHeaders
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
 from sos.core import start
@@ -25,11 +21,9 @@ from sos.errors import EXIT_DAMAGE, Corruption, StartRefused
 from sos.limits import MIB
 from sos.raft.identity import DataDirectory
 from sos.raft.vote import VOTE_NAME
-from sos.service.requests import PutRequest
-from sos.service.storing import BodyStore
-from tests.crash.calls import PATHS, Run, _read, _target
+from tests.crash.calls import PATHS, Run, _read
 from tests.faults.simdisk import SimDisk
-from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
+from tests.sim.nodes.clients import BUCKET, body_of, etag_of
 from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
@@ -117,40 +111,6 @@ def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
     run.machine.loops()[0].call_soon(scrubs.start_now)
     run.until(lambda: bool(scrubs.own().get("damaged_objects")))
     assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
-
-
-def test_a_holder_that_loses_its_disk_before_the_command_does_not_count(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scenario 98; P12: n2 and n3 took the bytes; when these are named, n2 is another member."""
-    cluster, propose = run.cluster, BodyStore._propose_blob
-    n1, n2, n3 = cluster.machines.values()
-    go_on, blobs = asyncio.Event(), list[WrittenBlob]()
-
-    async def propose_late(store: BodyStore, how: Any, blob: WrittenBlob, digests: Any) -> Result:
-        blobs.append(blob)
-        await go_on.wait()
-        return await propose(store, how, blob, digests)
-
-    monkeypatch.setattr(BodyStore, "_propose_blob", propose_late)
-    n1.disk.fail("pwrite", 1, "enospc", part="/blobs/")
-    data = body_of(1, _BLOB_BYTES)
-    request, body = PutRequest(_target("key"), StoredHeaders()), Body(data, 0.0, tells_length=True)
-    answers = cluster.call(lambda cases: cases.objects.put(request, body), n3.gateways[0])
-    run.until(lambda: bool(blobs))
-    assert set(blobs[0].holders) == {n2.node_id, n3.node_id}
-    cluster.watch.is_static = False
-    n2.wipe()
-    run.until(cluster.is_whole)
-    cluster.watch.is_static = True  # the copies are counted as the command is applied
-
-    n3.gateways[0].loop.call_soon(go_on.set)
-    run.until(lambda: bool(answers))
-
-    assert isinstance(answers[0], Stored)
-    assert len(blobs) == 2, "it was not written again"
-    run.stored["key"] = etag_of(data)
-    run.check_everywhere()
 
 
 # --- short writes -------------------------------------------------------------------------------------

@@ -218,7 +218,7 @@ def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) ->
     assert "after" in run.stored
 
 
-@pytest.mark.parametrize("change", ["added", "marked", "removed"])
+@pytest.mark.parametrize("change", ["added", "marked", "removed", "wiped"])
 def test_holders_are_counted_against_the_members_at_apply(
     run: Run, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
@@ -238,10 +238,14 @@ def test_holders_are_counted_against_the_members_at_apply(
     answers = cluster.call(lambda cases: cases.objects.put(request, body), leader.gateways[0])
     run.until(lambda: bool(blobs))
     assert set(blobs[0].holders) == {leader.node_id, holder.node_id}
-    cluster.watch.is_static, holder.is_leaving = False, change != "added"
+    cluster.watch.is_static, holder.is_leaving = False, change in ("marked", "removed")
     if change == "added":
         cluster.add("n4", "10.0.0.4")
         _carry_out(run, _ADD)
+    elif change == "wiped":
+        holder.wipe()
+        run.until(cluster.is_whole)
+        cluster.watch.is_static = True  # the copies are counted as the command is applied
     elif change == "marked":
         _ask_until(run, _remove(holder), lambda: _step(leader) == (3, True, False))
     else:
@@ -253,7 +257,7 @@ def test_holders_are_counted_against_the_members_at_apply(
     assert isinstance(answers[0], Stored)
     assert len(blobs) == 2, "it was not written again"
     run.stored["key"] = etag_of(data)
-    if change != "added":
+    if change in ("marked", "removed"):
         _carry_out(run, _remove(holder))
         _take_away(run, holder)
     run.check_everywhere()

@@ -187,13 +187,13 @@ def test_the_parts_of_a_large_upload_go_although_nobody_writes(
 def test_pins_that_ended_leave_no_file(run: Run) -> None:
     """P18: each long read left one for each of its blobs, until the gateway started again."""
     run.roles()
-    files = run.machine.gateways[0].parts
-    assert files is not None
+    gateway = run.machine.gateways[0].parts
+    assert gateway is not None
     assert run.machine.store is not None
     with run.machine.store.view() as view:
         (row,) = view.blobs()
     pin = Path(run.machine.blobs, PINS, row.blob.hex())
-    run.ask(lambda _: files.files.pin([row.blob]))
+    run.ask(lambda _: gateway.files.pin([row.blob]))
     assert pin.exists()
 
     assert run.cluster.world.wait_for(lambda: not pin.exists(), 70.0, step_s=1.0)

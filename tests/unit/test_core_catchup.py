@@ -246,6 +246,8 @@ def test_a_member_may_lack_a_blob_for_days() -> None:
         bed.update(owing, after_s=30.0)
         bed.ends.pop()(True, {"failed": 1})
 
+    assert len(bed.started) == 3000
+
 
 def test_a_failed_comparison_is_repeated_in_full() -> None:
     """Nothing is known of what was not told."""
