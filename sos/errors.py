@@ -98,7 +98,9 @@ class FatalStop(SosError):
 
 def is_shortage(error: BaseException | None) -> bool:
     """Whether ``error``, or what caused it, is a lack of descriptors or memory: no disk and no bug is to blame."""
-    while error is not None:
+    seen: set[int] = set()  # ``raise error from error`` makes one its own cause
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
         is_told = isinstance(error, OSError) and error.errno in _SHORT_OF
         if is_told or isinstance(error, MemoryError):
             return True

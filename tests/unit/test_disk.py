@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from sos.disk import Disk, SystemDisk
-from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused
+from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 from tests.faults.simdisk import SimDisk
 
 Place = tuple[Disk, str]
@@ -170,6 +170,14 @@ def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
 
     file.close()
     assert (tmp_path / "a").read_bytes() == bytes(2) + b"0123456789"
+
+
+def test_an_error_of_the_disk_is_no_shortage(tmp_path: Path) -> None:
+    """P19: such an error is its own cause; a core that looked through the causes never ended."""
+    with pytest.raises(FileNotFoundError) as raised:
+        SystemDisk().create(str(tmp_path / "absent" / "a"))
+
+    assert not is_shortage(raised.value)
 
 
 def test_a_failed_sync_stops_the_process() -> None:
