@@ -13,7 +13,7 @@ EXIT_REMOVED: Final = (
     77  # EX_NOPERM: a committed member list removed this node: starting it again is of no use
 )
 EXIT_BUG: Final = 70  # EX_SOFTWARE: an invariant of ours is broken; stopping keeps replicas equal
-_SHORT_OF: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+SHORTAGE_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"
@@ -101,7 +101,7 @@ def is_shortage(error: BaseException | None) -> bool:
     seen: set[int] = set()  # ``raise error from error`` makes one its own cause
     while error is not None and id(error) not in seen:
         seen.add(id(error))
-        is_told = isinstance(error, OSError) and error.errno in _SHORT_OF
+        is_told = isinstance(error, OSError) and error.errno in SHORTAGE_ERRNOS
         if is_told or isinstance(error, MemoryError):
             return True
         error = error.__cause__

@@ -43,6 +43,7 @@ ORPHAN_AGE_S_MIN: Final = 7 * 3600.0  # exceeds BODY_S_MAX and every deadline
 UNLINK_DELAY_S: Final = 10.0  # a forgotten blob's file stays this long for readers on their way
 DRAIN_S_MAX: Final = 10.0  # SIGTERM
 CLOCK_SKEW_S_MAX: Final = 15 * 60.0
+LEADER_SILENT_S_MAX: Final = 5.0  # then it counts as gone; a busy machine may keep one waiting
 PEER_CONNECT_S_MAX: Final = 1.0
 PEER_DEAD_S: Final = 2.0
 PEER_PING_S: Final = 0.5

@@ -11,11 +11,12 @@ import socket
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from sos.errors import SHORTAGE_ERRNOS
 from sos.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
 _PAUSE_S: Final = 0.1
-_SHORT_OF: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
+_SHORT_OF: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
 
 
 class Listener:

@@ -19,7 +19,7 @@ from typing import Final, Protocol, cast
 import lmdb
 
 from sos.disk import is_no_space, write_all
-from sos.errors import Corruption, DiskFull, SosError, Unavailable
+from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, SosError, Unavailable
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -112,7 +112,7 @@ def open_writer(directory: Path) -> Environment:
     except lmdb.DiskError as error:  # a full disk is no damage
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
     except LmdbError as error:  # nor is a shortage
-        _raise_numbered(error, directory, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
+        _raise_numbered(error, directory, *SHORTAGE_ERRNOS)
         raise
     os.chmod(directory / DATA_FILE, 0o600)
     return environment

@@ -63,6 +63,10 @@ class _Care:
     started: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
 
+    def retry_soon(self, now: float) -> None:
+        """Something has changed: earlier failures say nothing of the next attempt."""
+        self.retry_at, self.pause_s = min(self.retry_at, now + _RETRY_S), _RETRY_S
+
 
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 CancelJob = Callable[[int], None]
@@ -95,7 +99,7 @@ class CatchUp:
         gone = self._care.keys() - connected
         if gone or connected - self._care.keys():  # other holders can be asked, or fewer
             for care in self._care.values():
-                care.retry_at, care.pause_s = min(care.retry_at, now + _RETRY_S), _RETRY_S
+                care.retry_soon(now)
         for node in gone:
             self._forget(node)
         for member in members:
@@ -104,7 +108,7 @@ class CatchUp:
             care = self._care.setdefault(member.node, _Care())
             if care.compared_at is not None and not _still_counts(care, member):
                 care.compared_at = None
-                care.retry_at, care.pause_s = min(care.retry_at, now + _RETRY_S), _RETRY_S
+                care.retry_soon(now)
             if care.job_id is not None and member.doubt != care.job_doubt:
                 # It talks to a process that may have ended without a word, and would wait for its answer until a deadline.
                 care.job_doubt = member.doubt

@@ -167,11 +167,10 @@ async def _nowhere(change: Change, runs_at: str | None) -> ChangeAnswer | None:
     if change.action is not Action.MOVE:
         return None
     address = parse_address(change.address)
-    resolver = Resolver(address.host, address.port)
     reason: str | None = None
     try:
         async with asyncio.timeout(_LOOK_UP_S_MAX):
-            found = await resolver.addresses(asyncio.get_running_loop())
+            found = await Resolver(address.host, address.port).addresses(asyncio.get_running_loop())
     except TimeoutError:
         reason = f"{address.host} has no address: nobody answered within {_LOOK_UP_S_MAX:.0f} s"
     except OSError as error:

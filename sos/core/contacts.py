@@ -23,6 +23,7 @@ from sos.core.newcomers import Newcomer, Newcomers
 from sos.core.old_disk import OldDisk, Standing
 from sos.core.own_address import OwnAddress
 from sos.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityForgot
+from sos.limits import LEADER_SILENT_S_MAX
 from sos.link.protocol import MemberState
 from sos.raft.handshake import RefusalCode
 from sos.raft.members import Member
@@ -46,7 +47,6 @@ _HOPELESS: Final = frozenset(
 )
 # Whoever believes that its disk was put back is another incarnation by then.
 _OLDER_MAJORITY_S: Final = 5.0
-_SILENT_S: Final = 5.0  # a busy machine may keep a leader waiting
 _OTHER_ADDRESS_S: Final = 3.0  # so long one of two addresses of a name is tried
 
 
@@ -159,7 +159,7 @@ class Contacts:
 
     def _follows_majority(self) -> bool:
         connected = self._transport.connected()
-        is_heard = self._raft.leader_silent_s < _SILENT_S
+        is_heard = self._raft.leader_silent_s < LEADER_SILENT_S_MAX
         has_leader = self._raft.leader in (self._node, *connected)
         return is_heard and has_leader and self.are_enough(connected)
 

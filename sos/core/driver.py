@@ -144,7 +144,7 @@ class MemberDriver:
             relocated=self._contacts.relocated.known(),
             absent=self._contacts.absent(),
             level=self._level(),
-            disk_low=frozenset(node for node, one in reports.items() if one and one.is_disk_low),
+            disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
         )
 

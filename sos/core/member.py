@@ -41,7 +41,7 @@ from sos.core.sync_times import SyncTimes
 from sos.disk_sizes import disk_sizes
 from sos.errors import EXIT_REMOVED, FatalStop, MajorityForgot
 from sos.levels import FOURTH
-from sos.limits import COMMIT_S_MAX, DRAIN_S_MAX, MIB, READ_BARRIER_S_MAX
+from sos.limits import COMMIT_S_MAX, DRAIN_S_MAX, LEADER_SILENT_S_MAX, MIB, READ_BARRIER_S_MAX
 from sos.link.protocol import Barrier, NodeState
 from sos.link.server import Connection, LinkServer
 from sos.raft.api import RaftSettings
@@ -65,7 +65,6 @@ _EXPIRY_PERIODS: Final = (
 )
 # Then no leader answered, or this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
-_LEADER_SILENT_S: Final = 5.0  # one that stepped down for want of a majority stays connected
 _OLD_GENERATION_S: Final = 30.0  # gateways change to a new generation with their next view
 
 
@@ -419,8 +418,11 @@ class Member:
 
     @property
     def leader(self) -> str | None:
-        """Who leads, as a person may be told: the engine keeps the name of the last leader until there is another."""
-        return self.last_leader if self.raft.leader_silent_s < _LEADER_SILENT_S else None
+        """Who leads, as a person may be told: the engine keeps the name of the last leader until there is another.
+
+        One that stepped down for want of a majority stays connected, and is silent.
+        """
+        return self.last_leader if self.raft.leader_silent_s < LEADER_SILENT_S_MAX else None
 
     @property
     def last_leader(self) -> str | None:

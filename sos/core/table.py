@@ -84,7 +84,7 @@ def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]
                 "bytes_owed": view.bytes_owed if is_compared else None,
                 "eta_s": member.catch_up.eta_s(view.node),
                 "resync": member.catch_up.resync(view.node),
-                "disk_low": report is not None and report.is_disk_low,
+                "disk_low": view.is_disk_low,
                 "free_bytes": None if report is None else report.free_bytes,
                 "disk_full": disk is not None and disk.is_full,
                 "disk_old": disk is not None and disk.is_old,

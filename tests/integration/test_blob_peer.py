@@ -1433,7 +1433,7 @@ def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
         async def pieces() -> AsyncIterator[tuple[bytes, int]]:
             for _ in range(1000):
                 yield b"", crc64nvme(b"")
-                await asyncio.sleep(0.1)
+                await asyncio.sleep(0.1)  # so that all of them outlast the test
 
         await receive_ids(exchange, 1)
         await exchange.answer_body(pieces())
