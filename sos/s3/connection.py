@@ -290,7 +290,8 @@ class Connection(asyncio.Protocol):
                     body.fail(BodyCut("the client ended the stream"))
                 await self.handler.handle(head, body, self)
                 await self._finish_body(body)
-                self._body = None
+                if not self._must_close:  # else its end must know whether more of the body comes
+                    self._body = None
         except WireError as error:
             self._must_close = True
             self.handler.refuse(error, self)

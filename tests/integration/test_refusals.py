@@ -363,3 +363,13 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
         node.process, node.prefix = None, ()
         alone.start()
         check_all(alone, {"kept": LARGE})
+
+
+def test_who_is_refused_before_its_body_may_send_it_and_read_why(tmp_path: Path) -> None:
+    """RFC 9112, 9.6: the connection was closed under the rest of the body, and the client saw a reset, not the answer."""
+    with Cluster(tmp_path, count=1) as alone:
+        alone.start()
+
+        reply = request(alone.nodes[0], "PUT", "/no-such-bucket/key", body=bytes(8 * MIB))
+
+        assert reply.status == 404
