@@ -131,6 +131,13 @@ class DiskFull(SosError, OSError):
     """No space for a write (ENOSPC, EDQUOT). Nothing of it counts; the caller may try again later."""
 
 
+class Removed(FatalStop):
+    """A committed member list removed this node: it harms nobody, so it may answer what is under way before it ends."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, exit_code=EXIT_REMOVED)
+
+
 class MajorityForgot(FatalStop):
     """This node has acknowledged entries that a majority lacks: no start may use or empty its directory without a person."""
 

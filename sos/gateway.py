@@ -410,6 +410,9 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                 return await resync.run(
                     NodeId(arguments["node"]), full=arguments["full"], report=progress.report
                 )
+            case "ping":
+                await gateway.peers.try_out(gateway.members.at(**arguments))
+                return {}
             case "count_copies":
                 return await count_copies(gateway.access, **arguments)
             case "scrub":

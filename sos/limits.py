@@ -47,6 +47,8 @@ LEADER_SILENT_S_MAX: Final = 5.0  # then it counts as gone; a busy machine may k
 PEER_CONNECT_S_MAX: Final = 1.0
 PEER_DEAD_S: Final = 2.0
 PEER_PING_S: Final = 0.5
+# So long a node is refused for another one with its name or identity before it ends: that may be its own dead connection.
+PEER_CONFLICT_S_MAX: Final = 2.5 * PEER_DEAD_S
 BLOB_DURABLE_S_MAX: Final = (
     30.0  # the syncs of a complete blob: most of it was written while it streamed
 )

@@ -150,6 +150,14 @@ class PeerClient:
         async with self.call(peer, "GET", "/ping"):
             pass
 
+    async def try_out(self, peer: PeerAddress) -> None:
+        """As ``ping``, of a node that may never become a member: no probe goes on after it."""
+        try:
+            await self.ping(peer)
+        finally:
+            if peer.node in self._probes:
+                self._probes[peer.node].cancel()
+
     async def drop(self, peer: PeerAddress, blob_id: BlobId) -> None:
         """Have ``peer`` unlink a blob. Raises: PeerRefused (its catalog names it, or a pin), PeerUnreachable."""
         async with self.call(peer, "DELETE", f"/blob/{blob_id.hex()}"):

@@ -279,11 +279,7 @@ class CatalogStore:
 
     def boundary(self) -> bytes | None:
         """What ``install_snapshot`` kept beside this generation; None if it grew from the formation record."""
-        try:
-            value = (self._path() / _BOUNDARY_FILE).read_bytes()
-        except FileNotFoundError:
-            return None
-        return records.unseal(_BOUNDARY_KEY, value)
+        return read_boundary(self._path())
 
     def remove_old_generations(self) -> None:
         """Free the disk space of replaced generations; for later than the gateways' change to the new one."""
@@ -336,6 +332,15 @@ def check_format(view: View) -> None:
     check_level("the catalog", view.level())
     view.formation()
     view.member_list()
+
+
+def read_boundary(generation: Path) -> bytes | None:
+    """As ``CatalogStore.boundary``, of the directory of a generation. Raises: Corruption."""
+    try:
+        value = (generation / _BOUNDARY_FILE).read_bytes()
+    except FileNotFoundError:
+        return None
+    return records.unseal(_BOUNDARY_KEY, value)
 
 
 def _write_boundary(path: Path, boundary: bytes) -> None:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import click
 from rich.console import Console
+from rich.markup import escape
 from rich.table import Table
 
 from sos.admin.client import AdminUnreachable, ask
@@ -62,8 +63,8 @@ def list_members(admin: Address, as_json: bool) -> None:
     for row in rows:
         table.add_row(
             row["name"],
-            row["address"],
-            row["s3"],
+            escape(row["address"]),
+            escape(row["s3"]),
             "yes" if row["reachable"] else "NO",
             "yes" if row["in_sync"] else "no",
             _state(row, leader),

@@ -110,7 +110,14 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
             f"MAY BE LOST: what was acknowledged after entry {survey.lacks_after}, the last one here that can be used, unless another "
             "survivor has it"
         )
+    if plan.blobs_left_out:
+        losses.append(
+            f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts, of which this directory knows no copy on a survivor: "
+            "keep the disks of those that are left out"
+        )
     sound = "nothing that was acknowledged is lost, if all of these directories are sound"
+    if plan.blobs_left_out is None:
+        sound += " and their nodes were in sync"
     return [*lines, *(losses or [sound])]
 
 

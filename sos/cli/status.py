@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
+from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
@@ -159,5 +160,7 @@ def _members(rows: list[dict[str, Any]], *, is_narrow: bool) -> Table:
             row["s3"],
             row.get("version") or "?",
         ]
-        table.add_row(*cells[: len(table.columns)])
+        table.add_row(
+            *map(escape, cells[: len(table.columns)])
+        )  # an IPv6 address looks like markup
     return table

@@ -51,6 +51,9 @@ class Situation:
     away_s_min: float = 10.0  # so long a member was away before a wiped one takes its place
     newcomers: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # neither listed nor removed
     learners: frozenset[NodeId] = frozenset()  # fed now
+    unreached: Mapping[NodeId, str] = field(
+        default_factory=dict
+    )  # of these: why not at its blob port
     match_index: Mapping[NodeId, int] = field(default_factory=dict)  # of members and learners
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)  # as they told last
     in_sync: frozenset[NodeId] = frozenset()  # also learners
@@ -248,12 +251,23 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
         )
     )
     # Who heals brings back what was; every removal waits for that.
-    stops_writes = situation.stops_writes(proposed) and not comes_back(name, situation)
+    is_new = not comes_back(name, situation)
+    if is_new and node in situation.unreached:
+        return _unreached(newcomer, situation.unreached[node])
+    stops_writes = is_new and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
         return Wait(reason=f"{name} is not admitted while {situation.hindrances(proposed)}")
     if not situation.may_change:
         return _before_change(name)
     return ProposeList(members=proposed, why=f"{node} has the log")
+
+
+def _unreached(newcomer: Newcomer, why: str) -> Wait:
+    """Every member raises the write quorum of blobs, also one that gets none (docs/decisions/0092)."""
+    asked = f"{newcomer.name} is admitted once it answers at its blob port, {newcomer.blob_address}"
+    if not why:
+        return Wait(reason=asked, is_near=True)
+    return Wait(reason=f"{asked}: open that port, or correct its --listen ({why})")
 
 
 def _too_old(newcomer: Newcomer) -> Wait:

@@ -22,7 +22,7 @@ from sos.core.gossip import Peers
 from sos.core.newcomers import Newcomer, Newcomers
 from sos.core.old_disk import OldDisk, Standing
 from sos.core.own_address import OwnAddress
-from sos.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityForgot
+from sos.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityForgot, Removed
 from sos.limits import LEADER_SILENT_S_MAX
 from sos.link.protocol import MemberState
 from sos.raft.handshake import RefusalCode
@@ -91,15 +91,14 @@ class Contacts:
         return self._node in self._raft.members.nodes
 
     def look(self) -> None:
-        """Follow the list in force and the catalog. Raises: FatalStop: this node was removed, or put back."""
+        """Follow the list in force and the catalog. Raises: FatalStop: this node was removed, put back, or runs twice."""
         nodes = [NodeId(member.node) for member in self._raft.members.members]
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
         if self._is_removed():
-            raise FatalStop(
+            raise Removed(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos rejoin "
-                f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`",
-                exit_code=EXIT_REMOVED,
+                f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
             )
         names = {node.partition("@")[0] for node in nodes}
         if self.old_disk.must_begin_anew(self._standing(names)):
@@ -108,6 +107,7 @@ class Contacts:
                 exit_code=EXIT_DAMAGE,
             )
         self._look_for_older_majority(names)
+        self._look_for_twin(names)
         known = [member.node for member in self._known_members()]
         self._transport.set_membership(members=known, removed=self.removed)
         self._dial()
@@ -129,12 +129,12 @@ class Contacts:
             return False  # it ends at its next look
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
 
-    def _accusers(self) -> set[str]:
-        """Names that refuse this node as put back."""
+    def _accusers(self, code: RefusalCode = RefusalCode.OLD_BOOT) -> set[str]:
+        """Names that refuse this node as put back, or for that reason."""
         return {
             link.name
             for link in self._transport.status()
-            if link.refusal is RefusalCode.OLD_BOOT and link.refused_by_peer
+            if link.refusal is code and link.refused_by_peer
         }
 
     def _standing(self, names: Set[str]) -> Standing:
@@ -184,6 +184,15 @@ class Contacts:
                 f"{listed} run on disks that were put back to an older state, and are a majority"
             )
 
+    def _look_for_twin(self, names: Set[str]) -> None:
+        """Two processes with one vote would make two majorities (docs/decisions/0091). Raises: FatalStop."""
+        if accusers := self._transport.twin_seen_by & names:
+            raise FatalStop(
+                f"{min(accusers)} talks to another process that is {self._node}, too: a disk was copied. Start only one of "
+                "them; a new member begins with an empty directory and a name of its own",
+                exit_code=EXIT_REMOVED,
+            )
+
     def _is_removed(self) -> bool:
         """The own catalog says so, or a member does while no leader that this node could follow is there."""
         if self._node in self.removed:
@@ -192,10 +201,7 @@ class Contacts:
         if leader == self._node or leader in self._transport.connected():
             return False
         names = {member.name for member in self._raft.members.members}
-        return any(
-            link.refusal is RefusalCode.REMOVED and link.refused_by_peer and link.name in names
-            for link in self._transport.status()
-        )
+        return bool(self._accusers(RefusalCode.REMOVED) & names)
 
     def _note_away(self, nodes: list[NodeId]) -> None:
         connected = {*self._transport.connected(), self._node}

@@ -20,6 +20,7 @@ from sos.core.gossip import Peers
 from sos.core.leaving import holds_all_before
 from sos.core.newcomers import Newcomer
 from sos.core.places import follow, misplaced
+from sos.core.reach import Reach
 from sos.core.risk import Risks
 from sos.failpoints import hit
 from sos.levels import FIRST
@@ -64,6 +65,7 @@ class MemberDriver:
         changes: ChangesWanted,
         views: Callable[[], list[MemberView]],
         risks: Risks,
+        reach: Reach,
         away_s_min: float,
         level: Callable[[], int] = lambda: FIRST,
     ) -> None:
@@ -77,6 +79,7 @@ class MemberDriver:
         self._changes = changes
         self._views = views
         self._risks = risks
+        self._reach = reach
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
@@ -96,6 +99,7 @@ class MemberDriver:
         self.warnings = []
         self._contacts.expected = {}
         self._raft.set_learners(())
+        self._reach.update({})
         self._changes.reset()
 
     def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
@@ -122,6 +126,7 @@ class MemberDriver:
                 if node not in out  # its last word may be younger than its removal
             },
             learners=frozenset(self.learners),
+            unreached=self._reach.unreached(),
             match_index={
                 NodeId(peer.node): peer.match_index or 0 for peer in raft.peers() if peer.connected
             },
@@ -176,6 +181,7 @@ class MemberDriver:
     def update(self, views: Sequence[MemberView]) -> None:
         """Look, and do the next thing. Twice a second while this node leads."""
         self._advance(self.situation(views))
+        self._reach.update(self.learners)
 
     def turn(self) -> None:
         """At every turn of Raft: a newcomer on a busy cluster is close to the end of the log for moments only."""
@@ -235,6 +241,7 @@ class MemberDriver:
         if learners.keys() != self.learners.keys():
             log.info("core.members.learners", nodes=sorted(learners))
             self._raft.set_learners(learners.keys())
+            self._reach.update(learners)
         self.learners = learners
 
     def _propose(self, step: ProposeList, situation: Situation) -> None:

@@ -33,13 +33,14 @@ from sos.core.members import member_states, to_raft_list
 from sos.core.messages import encode_log_end
 from sos.core.only_member import OnlyMember
 from sos.core.proposer import OwnProposals, Proposer, Row
+from sos.core.reach import Reach
 from sos.core.risk import Risks
 from sos.core.rounds import Rounds
 from sos.core.scrubs import Scrubs
 from sos.core.snapshots import SnapshotFetch, decode_point
 from sos.core.sync_times import SyncTimes
 from sos.disk_sizes import disk_sizes
-from sos.errors import EXIT_REMOVED, FatalStop, MajorityForgot
+from sos.errors import FatalStop, Removed
 from sos.levels import FOURTH
 from sos.limits import COMMIT_S_MAX, DRAIN_S_MAX, LEADER_SILENT_S_MAX, MIB, READ_BARRIER_S_MAX
 from sos.link.protocol import Barrier, NodeState
@@ -200,6 +201,7 @@ class Member:
             changes=self.changes,
             views=lambda: table.member_views(self),
             risks=self.risks,
+            reach=Reach(self.jobs.start),
             away_s_min=config.test.wiped_away_s,
             level=self._needed_level,
         )
@@ -557,11 +559,10 @@ class Member:
                     self._transport.forget_starts()
                 self._became_member()
                 self._became_member = None
+        except Removed as error:
+            self._end_removed(error)
         except FatalStop as error:
-            if error.exit_code == EXIT_REMOVED and not isinstance(error, MajorityForgot):
-                self._end_removed(error)
-            else:
-                self.stop(error)  # put back to an older state: nothing more may leave it
+            self.stop(error)  # put back, or a twin: nothing more may leave it
         self.push_state()
 
     def _mark_only_member(self) -> None:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.core.member import Member
-from sos.core.status import leaders_rows
+from sos.core.status import leaders_risk, leaders_rows
 from sos.link.server import Connection
 from sos.telemetry import Metrics, render
 
@@ -28,6 +28,7 @@ class CoreMetrics:
         """Read the member's numbers when asked."""
         self._observe_raft(member)
         self._observe_members(member)
+        self._observe_risk(member)
         self._observe_storage(member)
         self._metrics.gauges(
             "sos_build_info", "1, labelled with the version", ("version",),
@@ -85,6 +86,19 @@ class CoreMetrics:
             "sos_member_disk_full", "disk_full", "1: it takes no log entries until there is space"
         )
         column("sos_member_disk_free_bytes", "free_bytes", "Free bytes of its data disk")
+
+    def _observe_risk(self, member: Member) -> None:
+        """As the leader counts them; no sample while nobody knows."""
+
+        def count(field: str, help_text: str) -> None:
+            def read() -> Iterable[tuple[tuple[str, ...], float]]:
+                blobs = getattr(leaders_risk(member), field)
+                return [] if blobs is None else [((), float(blobs))]
+
+            self._metrics.gauges(f"sos_{field}", help_text, (), read)
+
+        count("blobs_at_risk", "Blobs with fewer copies within reach than a write quorum")
+        count("unreachable_blobs", "Blobs of which no member within reach has a copy")
 
     def _observe_storage(self, member: Member) -> None:
         gauge, disk = self._metrics.gauge, member.disk

@@ -228,6 +228,7 @@ class CoreProcess:
         returning.take_place(
             self._directory, disk=self._disk, path=config.node.data, clock=self._clock
         )
+        self._transport.greet_unformed()
 
     async def _formation_record(self) -> FormationRecord:
         """Returns at once on a formed node, and goes on answering nodes that are not formed yet."""

@@ -10,7 +10,8 @@ Rules (protocols.md 3.7, which leaves them open):
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Set
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -23,9 +24,10 @@ from sos.core.members import to_raft_list
 from sos.core.only_member import OnlyMember
 from sos.core.returning import without_advice
 from sos.core.salvage import Salvage, Use, examine, remake_identity, repair
+from sos.core.snapshots import is_as_installed
 from sos.core.start import OpenDirectory, check_parts, has_catalog, probe_catalog
 from sos.disk import Disk
-from sos.errors import EXIT_DAMAGE, FatalStop, StartRefused
+from sos.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.raft import quarantine
 from sos.raft.boots import PeerBoots, forget_starts
 from sos.raft.engine import COMMAND
@@ -41,6 +43,7 @@ from sos.raft.journal import FileJournal, open_journal
 from sos.raft.members import NODE_ID, ListHistory, Member, MemberList
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
 from sos.raft.quarantine import Note
+from sos.raft.snapshot import misfit_words, will_attach
 
 _SCAN_ENTRIES: Final = 4096
 _SCAN_BYTES: Final = 4 * 1024 * 1024
@@ -73,7 +76,7 @@ class Plan:
     """``is_done``: this directory has this epoch already. ``may_lose``: acknowledged writes may be gone.
 
     ``idle``: who must not run. Whoever runs outside the new epoch ends when it hears of it, and might heal this node.
-    ``follows``: another survivor has begun it.
+    ``follows``: another survivor has begun it. ``blobs_left_out``: how many only the lost ones have; None: not counted.
     """
 
     survivors: MemberList
@@ -82,6 +85,7 @@ class Plan:
     is_done: bool
     may_lose: bool
     follows: bool = False
+    blobs_left_out: int | None = 0
 
     @property
     def others(self) -> str:
@@ -121,6 +125,10 @@ def recover(
             )
         if count_of(epoch) == count_of(heard) and epoch != heard:  # it began without this node
             raise StartRefused(left_behind_words(path))
+        if made.lost and not is_sure:
+            has_rows = survey.salvage is None or survey.salvage.use is not Use.LOG
+            count = _blobs_left_out(directory, made.survivors.nodes) if has_rows else None
+            made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
             _carry_out(disk, path, directory, survey, made, clock)
         return survey, made
@@ -226,12 +234,26 @@ def _look(disk: Disk, path: str, directory: DataDirectory, damage: str | None) -
         return _survey(disk, directory, examine(disk, directory, damage))
     try:
         check_parts(directory)
+        _check_fit(disk, directory)
         return _survey(disk, directory, None)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
         damage = without_advice(str(error))
     return _survey(disk, directory, examine(disk, directory, damage))
+
+
+def _check_fit(disk: Disk, directory: DataDirectory) -> None:
+    """Two sound parts may be of different times. Raises: StartRefused."""
+    with closing(_open_catalog(directory)) as store:
+        applied = store.applied()
+        try:
+            is_copy = is_as_installed(store.boundary(), applied)
+        except Corruption as error:
+            raise StartRefused(str(error), exit_code=EXIT_DAMAGE) from error
+    with closing(_open_journal(disk, directory)) as journal:
+        if not will_attach(journal, applied, is_as_installed=is_copy):
+            raise StartRefused(misfit_words(journal, applied), exit_code=EXIT_DAMAGE)
 
 
 def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDirectory:
@@ -286,14 +308,11 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     last_index = applied
     known = removed | listed.nodes
     if use is not Use.CATALOG:
-        journal = open_journal(disk, directory.part("journal"), incarnation=identity.incarnation)
-        try:
+        with closing(_open_journal(disk, directory)) as journal:
             _scan(journal, lists, applied + 1)
             last_index = journal.last_index
             known |= {node for one in lists.recorded for node in one.nodes}
             lists.applied(min(journal.getRaftCommitIndex(), last_index))
-        finally:
-            journal.close()
     lacks_after = None
     if salvage is not None and not salvage.is_whole:
         lacks_after = last_index
@@ -319,20 +338,41 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
 
 def _catalog_state(directory: DataDirectory) -> tuple[int, MemberList, frozenset[str]]:
     """The last entry that it has applied, the members, and who was one. Raises: StartRefused."""
+    with closing(_open_catalog(directory)) as store:
+        listed = store.members()
+        with store.view() as view:
+            removed = frozenset(removal.node for removal in view.removals())
+        return store.applied()[0], to_raft_list(listed.members, epoch=listed.epoch), removed
+
+
+def _blobs_left_out(directory: DataDirectory, kept: Set[str]) -> int:
+    """How many blobs only others than ``kept`` hold: a member votes before it has them (docs/decisions/0040)."""
+    count, after = 0, b""
+    with closing(_open_catalog(directory)) as store, store.view() as view:
+        for node in kept:
+            copies = view.member_copies(NodeId(node))
+            if copies is not None and copies.since_index <= 1 and not copies.blobs_owed:
+                return 0  # of a founder the owed list is complete
+        while page := view.blobs(after):
+            count += sum(bool(one.holders) and kept.isdisjoint(one.holders) for one in page)
+            after = page[-1].blob
+    return count
+
+
+def _open_journal(disk: Disk, directory: DataDirectory) -> FileJournal:
+    """Raises: StartRefused."""
+    return open_journal(disk, directory.part("journal"), incarnation=directory.identity.incarnation)
+
+
+def _open_catalog(directory: DataDirectory) -> CatalogStore:
+    """Raises: StartRefused."""
     if not has_catalog(directory):
         raise StartRefused(
             f"{directory.part('catalog')} is empty: this node has nothing to go on with",
             exit_code=EXIT_DAMAGE,
         )
     probe_catalog(directory)
-    store = CatalogStore.open(Path(directory.part("catalog")))
-    try:
-        listed = store.members()
-        with store.view() as view:
-            removed = frozenset(removal.node for removal in view.removals())
-        return store.applied()[0], to_raft_list(listed.members, epoch=listed.epoch), removed
-    finally:
-        store.close()
+    return CatalogStore.open(Path(directory.part("catalog")))
 
 
 def _scan(journal: FileJournal, lists: ListHistory, first: int) -> None:

@@ -30,6 +30,7 @@ from sos.raft.identity import (
     FoundIdentity,
     Identity,
     any_mark,
+    check_name,
     knows_more_words,
     lock_stopped,
     read_identity,
@@ -178,6 +179,9 @@ def rejoin_empty(
         if identity is not None:
             name = identity.name
         assert name is not None
+        check_name(name)
+        if identity is None:
+            _check_owner(name, any_mark(disk, path), listed or frozenset(), path)
         if identity is not None and _is_clean(disk, path, identity):
             return f"{identity.node} is empty already: start it"
         if not _has_company(path, disk, identity):
@@ -225,6 +229,14 @@ def rejoin_empty(
         )
     finally:
         lock.close()
+
+
+def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) -> None:
+    """Without its identity file, the marks of a directory and its member list still tell whose it is. Raises: StartRefused."""
+    for node in listed:
+        owner, _, its = node.partition("@")
+        if its == incarnation and owner != name:
+            raise StartRefused(f"{path} belongs to node {owner!r}, not to {name!r}")
 
 
 def _is_clean(disk: Disk, path: str, identity: Identity) -> bool:

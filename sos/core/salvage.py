@@ -108,7 +108,7 @@ def examine(
         return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
     raise StartRefused(
         f"{'; '.join(troubles)}: nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave "
-        "this node out of --only",
+        "this node out of --only; if there is no other, restore the directory from a backup",
         exit_code=EXIT_DAMAGE,
     )
 

@@ -38,6 +38,12 @@ def encode_point(point: SnapshotPoint) -> bytes:
     return pack([point.index, point.term, [list(entry) for entry in point.entries]])
 
 
+def is_as_installed(boundary: bytes | None, applied: tuple[int, int]) -> bool:
+    """Whether a catalog has applied nothing since it came as a copy. ``boundary``: what is kept beside it. Raises: PackingError."""
+    point = None if boundary is None else decode_point(boundary)
+    return point is not None and (point.index, point.term) == applied
+
+
 def decode_point(data: bytes) -> SnapshotPoint:
     """Raises: PackingError."""
     fields = unpack(data)

@@ -34,7 +34,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "waiting_nodes": _waiting_nodes(member),
         "commit_index": raft.commit_index,
         "applied_index": raft.applied_index,
-        **_risk(member)._asdict(),
+        **leaders_risk(member)._asdict(),
         "quorum_impossible": (lost or None) if is_member and reachable < needed else None,
         "without_data": member.contacts.without_data(),
         "version": __version__,
@@ -113,7 +113,7 @@ def shown_members(member: Member) -> list[dict[str, Any]]:
     return rows
 
 
-def _risk(member: Member) -> Risk:
+def leaders_risk(member: Member) -> Risk:
     """As the leader counts it; without one nobody knows."""
     leader = member.leader
     if leader == member.node:

@@ -57,6 +57,8 @@ class Dialer:
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         """Begin to dial."""
         self._task = loop.create_task(self._run())
+        # Its error reaches the loop's handler: a node that dials no more must not look sound.
+        self._task.add_done_callback(lambda task: task.cancelled() or task.result())
 
     def lost(self) -> None:
         """The name may not be connected any more: look again."""
@@ -179,10 +181,13 @@ class Resolver:
             family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
             return [(family, (self._host, self._port))]
         if self._running is None or self._running.done():
-            self._running = loop.create_future()
+            answer = self._running = loop.create_future()
             # A failure that nobody waits for any more is no event of its own.
-            self._running.add_done_callback(lambda done: done.cancelled() or done.exception())
-            threading.Thread(target=self._look_up, args=(loop, self._running), daemon=True).start()
+            answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+            try:
+                threading.Thread(target=self._look_up, args=(loop, answer), daemon=True).start()
+            except (RuntimeError, MemoryError):
+                answer.set_exception(OSError(f"no thread can be had to look up {self._host}"))
         return await asyncio.shield(self._running)
 
     def _look_up(self, loop: asyncio.AbstractEventLoop, answer: asyncio.Future[_Resolved]) -> None:
@@ -193,8 +198,8 @@ class Resolver:
                 self._host, self._port, type=socket.SOCK_STREAM
             )[:_ADDRESSES_MAX]:
                 found.append((family, (str(address[0]), self._port)))
-        except (OSError, UnicodeError) as error:
-            reason = _reason(error) if isinstance(error, OSError) else error
+        except (OSError, UnicodeError, MemoryError) as error:
+            reason = _reason(error) if isinstance(error, OSError) else str(error) or "no memory"
             failure = OSError(f"{self._host} has no address: {reason}")
         try:
             loop.call_soon_threadsafe(_settle, answer, found, failure)

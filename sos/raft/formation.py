@@ -22,7 +22,7 @@ from sos.catalog.model import FormationRecord
 from sos.clock import Clock, IdSource
 from sos.errors import FatalStop, StartRefused
 from sos.failpoints import hit
-from sos.limits import PEER_DEAD_S
+from sos.limits import PEER_CONFLICT_S_MAX
 from sos.packing import PackingError
 from sos.raft.formation_messages import FormedNotice, Prepare, Report, decode, encode
 from sos.raft.formation_rules import (
@@ -53,8 +53,6 @@ from sos.raft.transport import NodeTransport
 from sos.telemetry import log
 
 _LOOK_S: Final = 0.25
-# A wiped node may come back before its old connections are known to be dead.
-_CONFLICT_S_MAX: Final = 2.5 * PEER_DEAD_S
 _ONE_WITHOUT_KEY: Final = (
     "; a cluster of one that was started without a key lets nobody in: start it again with one"
 )
@@ -194,7 +192,8 @@ class Formation:
             return
         was_member = self._was_member()
         if founder.names == (founder.name,) and not was_member and not self._notices:
-            if self._clock.monotonic() - self._began >= founder.alone_s:
+            is_due = self._clock.monotonic() - self._began >= founder.alone_s
+            if is_due and self._transport.sought_by is None:
                 self._become_formed(self._make_record())
             return
         if may_form(own, self._seen()):
@@ -385,6 +384,8 @@ class Formation:
             )
         if self._founder.only_joins:
             return self._join_obstacles()
+        if not self._others() and (claim := self._transport.sought_by) is not None:
+            return (_sought_words(claim),)
         objections = (self._objection(name) for name in self._others())
         return tuple(objection for objection in objections if objection is not None)
 
@@ -444,9 +445,17 @@ class Formation:
         now = self._clock.monotonic()
         if self._conflict_since is None:
             self._conflict_since = now
-        elif now - self._conflict_since > _CONFLICT_S_MAX:
+        elif now - self._conflict_since > PEER_CONFLICT_S_MAX:
             link = conflicts[0]
             raise StartRefused(f"{link.where}: {link.trouble}")
+
+
+def _sought_words(claim: Claim) -> str:
+    return (
+        f"{claim.name} belongs to a cluster and looks for this node, which therefore begins no new one: it waits until a sound "
+        "member lets it in (their clocks must agree within 15 minutes: see transport.refused in the log). For a new cluster: "
+        "stop the nodes of the old one, then start this one again"
+    )
 
 
 def _lost_words(peer: str) -> str:

@@ -355,6 +355,7 @@ class LiveLink:
     boot: int
     session: bytes
     connection: int
+    is_silent: bool = False  # for as long as a dead one
 
 
 @value()
@@ -439,7 +440,8 @@ def _live_trouble(claim: Claim, known: Acquaintances) -> Refusal | None:
             if link.session == claim.session:
                 if claim.connection <= link.connection:
                     return Refusal(code=RefusalCode.STALE_CONNECTION, detail=link.connection)
-            elif link.boot == claim.boot:
+            # A later boot may be an image of the running node (docs/decisions/0091).
+            elif link.boot == claim.boot or not link.is_silent:
                 return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
         elif link.node.partition("@")[0] == claim.name and (
             # A listed member may take its name back from a stranger, not the other way round.

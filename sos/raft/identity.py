@@ -125,8 +125,7 @@ class DataDirectory:
 
         Raises: StartRefused (bad name, no space), FatalStop.
         """
-        if NAME_PATTERN.fullmatch(name) is None:
-            raise StartRefused(f"node name {name!r} must be 1 to 32 of a-z, 0-9 and '-'")
+        check_name(name)
         identity = Identity(
             name=name,
             incarnation=ids.random_bytes(INCARNATION_BYTES).hex(),
@@ -426,6 +425,12 @@ class FoundIdentity:
 
     identity: Identity
     is_copy: bool
+
+
+def check_name(name: str) -> None:
+    """Raises: StartRefused for what no node may be called."""
+    if NAME_PATTERN.fullmatch(name) is None:
+        raise StartRefused(f"node name {name!r} must be 1 to 32 of a-z, 0-9 and '-'")
 
 
 def read_identity(disk: Disk, path: str) -> FoundIdentity | None:

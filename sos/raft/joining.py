@@ -1,4 +1,4 @@
-"""Dials nodes of a cluster whose names are not known yet (`--join`), until one of them answered for its cluster."""
+"""Dials nodes of a cluster whose names are not known yet (`--join`), until a member is connected."""
 
 from __future__ import annotations
 
@@ -18,23 +18,32 @@ from sos.telemetry import Seldom
 class _Join:
     dialer: Dialer
     link: Connection | None = None  # the last one that was made
+    name: str = ANY_NAME  # of who answered there before that
     trouble: Ended | None = None
+
+    @property
+    def answered(self) -> str:
+        """Who is at its address, as far as is known."""
+        link = self.link
+        return link.peer.name if link and link.was_opened and link.peer else self.name
 
 
 class Joins:
-    """The addresses to join, each with its dialer. ``knows_cluster``: a node of one is connected, so nobody else is needed."""
+    """The addresses to join, each with its dialer. ``knows_cluster``: a member is connected, so nobody else is needed."""
 
     def __init__(
         self,
         *,
         own_name: str,
         connection: Callable[[str], Connection],
+        is_connected: Callable[[str], bool],
         knows_cluster: Callable[[], bool],
         ids: IdSource,
         seldom: Seldom,
     ) -> None:
         self._own_name = own_name
         self._new_connection = connection
+        self._is_connected = is_connected
         self._knows_cluster = knows_cluster
         self._ids = ids
         self._seldom = seldom
@@ -69,7 +78,7 @@ class Joins:
             join.dialer.lost()
 
     def status(self) -> tuple[LinkStatus, ...]:
-        """What became of each address."""
+        """What became of each address whose node is not connected."""
         return tuple(
             LinkStatus(
                 name=ANY_NAME,
@@ -81,19 +90,24 @@ class Joins:
                 skew_ms=None,
             )
             for address, join in self._joins.items()
+            if not self._is_connected(join.answered)
         )
 
     def _join(self, address: str) -> _Join:
-        def connection(wanted: str) -> Connection:
-            join.link = self._new_connection(wanted)
+        def connection(_: str) -> Connection:
+            # By its name once that is known: only then do two that dial each other agree on one connection.
+            join.name = join.answered
+            join.link = self._new_connection(join.name)
             return join.link
 
         def is_connected(_: str) -> bool:
-            is_open = join.link is not None and join.link.was_opened and join.link.ended is None
-            return is_open or self._knows_cluster()
+            return self._is_connected(join.answered) or self._knows_cluster()
 
         def failed(_: str, ended: Ended) -> None:
-            if ended.is_ordinary or self._knows_cluster():
+            if ended.is_ordinary:
+                return
+            join.name = ANY_NAME  # another one may be there now
+            if self._knows_cluster():
                 return
             join.trouble = ended
             self._seldom.warning(

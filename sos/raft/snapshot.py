@@ -67,12 +67,23 @@ def check_attached(log: LogView, applied: tuple[int, int]) -> None:
 
     Raises: LogDetached, if the entry applied last is not in the log: this node lost something.
     """
-    index, term = applied
-    if not _holds(log, index, term):
-        raise LogDetached(
-            f"catalog is at entry {index} of term {term}, which the journal "
-            f"({log.first_index} to {log.last_index}) does not hold"
-        )
+    if not _holds(log, *applied):
+        raise LogDetached(misfit_words(log, applied))
+
+
+def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool) -> bool:
+    """Whether a start on these two passes ``check_attached``. ``is_as_installed``: the catalog is a copy, and applied nothing."""
+    if log.last_index < log.first_index:
+        return applied[0] <= 1  # the start writes the first entry
+    return is_as_installed or _holds(log, *applied)
+
+
+def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
+    """For a log that does not continue the state machine."""
+    return (
+        f"catalog is at entry {applied[0]} of term {applied[1]}, which the journal "
+        f"({log.first_index} to {log.last_index}) does not hold"
+    )
 
 
 def _holds(log: LogView, index: int, term: int) -> bool:

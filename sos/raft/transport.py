@@ -8,7 +8,7 @@
     await transport.start()  ...  await transport.close()
     transport.set_peers({"n2": "10.0.0.2:9300"})   whom to dial, by name; call it again on any change; a test
                                                    that moves a link through a proxy passes the proxy's address
-    transport.set_joins(["10.0.0.1:9300"])         whom to dial, whatever its name, until a cluster is known
+    transport.set_joins(["10.0.0.1:9300"])         whom to dial, whatever its name, until a member is connected
     transport.set_membership(members=..., removed=...)   incarnations: a member keeps its name, a removed one is refused
     transport.set_identity(identity)      formation is done: every connection is made anew under the cluster's id
     transport.send(peer, frame) -> bool   False: not connected, or the peer does not read; nothing was queued
@@ -19,7 +19,7 @@ that peer. ``on_frame`` may raise MessageRefused: the connection is closed. Anyt
 loop's exception handler (the core's, which stops the process).
 
 Both sides dial. Each attempt to a peer has a number, higher than any that peer or we have used; an open
-connection is replaced only by one with a higher number, or by a peer that restarted, and what the old one still
+connection is replaced only by one with a higher number from the same process, or when it is silent by a peer that restarted; what the old one still
 delivers is dropped. When both dial at once, the connection of the higher name stands. Source: pysyncobj.md,
 point 5; protocols.md 1.
 """
@@ -33,7 +33,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.clock import Clock, IdSource
-from sos.limits import CLOCK_SKEW_S_MAX, PEER_PING_S
+from sos.limits import CLOCK_SKEW_S_MAX, PEER_CONFLICT_S_MAX, PEER_PING_S
 from sos.listening import Listener
 from sos.raft import epochs
 from sos.raft.api import NodeId
@@ -42,6 +42,7 @@ from sos.raft.connection import Connection, Ended, Stage
 from sos.raft.dialing import Dialer
 from sos.raft.frames import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT
 from sos.raft.handshake import (
+    ANY_NAME,
     NONCE_BYTES,
     SESSION_BYTES,
     Acquaintances,
@@ -82,6 +83,13 @@ class NodeTransport:
         self.identity = identity
         self.refused_frames = 0  # wrong MAC, replayed, too long, not of the schema
         self.refused_connections = 0  # either side refused, or there was no proof of the key
+        self.sought_by: Claim | None = (
+            None  # a node of a cluster that dialed this one, let in or not
+        )
+        self.twin_seen_by: set[str] = (
+            set()
+        )  # names that go on talking to another process with this identity
+        self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
         self._key = key
         self._listener = Listener(listener, self._adopt, name="transport")
         self._clock = clock
@@ -104,6 +112,7 @@ class NodeTransport:
         self._joins = Joins(
             own_name=identity.name,
             connection=self._new_connection,
+            is_connected=self._is_connected_name,
             knows_cluster=self._knows_cluster,
             ids=ids,
             seldom=self._seldom,
@@ -124,9 +133,13 @@ class NodeTransport:
     def set_formation_handler(self, handler: FormationHandler) -> None:
         """From now on, and for peers that are already connected."""
         self._formation = handler
+        self.greet_unformed()
+
+    def greet_unformed(self) -> None:
+        """Tell the formation's handler of its peers as if they connected now: it has more to say than when they did."""
         for connection in tuple(self._links.values()):
-            if not connection.joint and connection.peer is not None:
-                handler.on_connected(connection.peer)
+            if self._formation is not None and not connection.joint and connection.peer is not None:
+                self._formation.on_connected(connection.peer)
 
     async def start(self) -> None:
         """Accept and dial."""
@@ -178,18 +191,17 @@ class NodeTransport:
                     dialer.start(self._loop)
 
     def set_joins(self, addresses: Collection[str]) -> None:
-        """Dial these (HOST:PORT) while no node of a cluster is connected: nodes of it, their names unknown."""
+        """Dial these (HOST:PORT) while no member is connected: nodes of the cluster, their names unknown."""
         self._joins.set(addresses)
 
     def _knows_cluster(self) -> bool:
-        """Whether a node that belongs to a cluster is connected."""
-        return any(
-            link.peer is not None and link.peer.cluster_id is not None
-            for link in self._links.values()
-        )
+        """Whether a member is connected. Another node of the cluster may be damaged, or wait to be admitted itself."""
+        return not self._members.isdisjoint(self._links)
 
     def set_membership(self, *, members: Collection[NodeId], removed: Collection[NodeId]) -> None:
         """The incarnations in force, and those that a committed list removed: their connections end."""
+        if self._members != frozenset(members):
+            self._joins.lost()  # who is connected may be no member any more
         self._members = frozenset(members)
         self._removed = frozenset(removed)
         for peer in self._removed & self._links.keys():
@@ -240,7 +252,7 @@ class NodeTransport:
         return tuple(link.peer for link in self._links.values() if link.peer is not None)
 
     def status(self) -> tuple[LinkStatus, ...]:
-        """Every name that is dialed, and the addresses to join, without a name, while no cluster is connected."""
+        """Every name that is dialed, and the addresses to join, without a name, while no member is connected."""
         named = tuple(self._status_of(name, dialer) for name, dialer in self._dialers.items())
         return named if self._knows_cluster() else (*named, *self._joins.status())
 
@@ -296,6 +308,8 @@ class NodeTransport:
         )
 
     def judge_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
+        if claim.cluster_id is not None and claim.wanted in (ANY_NAME, self.identity.name):
+            self.sought_by = claim
         refusal = judge(
             self.identity,
             self._session,
@@ -325,7 +339,8 @@ class NodeTransport:
                 self._look_at_epoch(told, told.node)
             else:
                 told = replace(told, code=RefusalCode.OTHER_EPOCH)
-        return Ended(told.told_text, refusal=told.code, by_peer=True, detail=told.detail)
+        is_twin = refusal.node == self.identity.node  # which says nothing of who is the second
+        return Ended(told.told_text, refusal=told.code, by_peer=not is_twin, detail=told.detail)
 
     def is_left_behind(self, epoch: int, by: NodeId) -> bool:
         """Whether ``by``, who proved the cluster's key, goes on in ``epoch`` without this node."""
@@ -345,6 +360,7 @@ class NodeTransport:
         self._links[claim.node] = connection
         self._numbers[claim.name] = max(self._numbers.get(claim.name, 0), connection.number)
         self._troubles.pop(claim.name, None)
+        self._second_since.pop(claim.name, None)
         skew = connection.skew_ms = skew_ms(claim, self._clock.wall_ms())
         connection.clock_base_ms = self._clock_base_ms()
         connection.joint = None not in (claim.cluster_id, self.identity.cluster_id)
@@ -388,10 +404,19 @@ class NodeTransport:
             self._on_link_lost(connection, claim, ended)
         elif connection.wanted is None:
             self._note_refused(connection, ended)
+        elif ended.refusal is RefusalCode.DUPLICATE_IDENTITY and ended.by_peer:
+            self._note_second(connection.wanted, connection)
         if connection.wanted is not None and ended.refusal is RefusalCode.STALE_CONNECTION:
             self._numbers[connection.wanted] = max(
                 self._numbers.get(connection.wanted, 0), ended.detail
             )
+
+    def _note_second(self, name: str, dialed: Connection) -> None:
+        """One refusal may be for the link of this node's last start; one of a dial that began so much later is not."""
+        assert self._loop is not None
+        since = self._second_since.setdefault(name, self._loop.time())
+        if dialed.created_at - since > PEER_CONFLICT_S_MAX:
+            self.twin_seen_by.add(name)
 
     def _on_link_lost(self, connection: Connection, claim: Claim, ended: Ended) -> None:
         del self._links[claim.node]
@@ -401,9 +426,7 @@ class NodeTransport:
         log.info(
             "transport.disconnected", peer=claim.node, remote=connection.remote, why=ended.text
         )
-        if claim.name in self._dialers:
-            self._dialers[claim.name].lost()
-        self._joins.lost()
+        self._look_again(claim.name)
         if connection.joint:
             if self._raft is not None:
                 self._raft.on_disconnected(claim.node)
@@ -412,12 +435,14 @@ class NodeTransport:
 
     # --- who is who -----------------------------------------------------------------------------------
     def _acquaintances(self) -> Acquaintances:
+        assert self._loop is not None
         live = [
             LiveLink(
                 node=link.peer.node,
                 boot=link.peer.boot,
                 session=link.peer.session,
                 connection=link.number,
+                is_silent=self._loop.time() - link.heard_at > self._settings.dead_s,
             )
             for link in self._links.values()
             if link.peer is not None
@@ -445,8 +470,14 @@ class NodeTransport:
                 del self._claimed[connection.wanted]
         elif connection.peer is not None and self._answered.get(connection.peer.name) is connection:
             del self._answered[connection.peer.name]
-            if not connection.was_opened and connection.peer.name in self._dialers:
-                self._dialers[connection.peer.name].lost()
+            if not connection.was_opened:
+                self._look_again(connection.peer.name)
+
+    def _look_again(self, name: str) -> None:
+        """Whoever dials may have waited because ``name`` was connected."""
+        if name in self._dialers:
+            self._dialers[name].lost()
+        self._joins.lost()
 
     # --- accepting and dialing --------------------------------------------------------------------------
     def _new_connection(self, wanted: str | None) -> Connection:
@@ -476,8 +507,9 @@ class NodeTransport:
 
     def _make_room(self) -> None:
         """The oldest unauthenticated connection gives way: strangers cannot lock peers out by waiting."""
-        accepted = [one for one in self._pending if one.wanted is None]
-        for connection in accepted[: len(accepted) + 1 - self._settings.unauthenticated_max]:
+        accepted = [one for one in self._pending if one.wanted is None and one.peer is None]
+        excess = max(len(accepted) + 1 - self._settings.unauthenticated_max, 0)
+        for connection in accepted[:excess]:
             connection.close(Ended("too many connections without a proof of the cluster key"))
 
     def _dial_failed(self, name: str, ended: Ended) -> None:
@@ -534,8 +566,8 @@ class NodeTransport:
         for connection in tuple(self._links.values()):
             if late:
                 # This process stood still: what its peers sent meanwhile is not read yet.
-                connection.heard_at = now
-            elif now - connection.heard_at > self._settings.dead_s:
+                connection.excused_at = now
+            elif now - max(connection.heard_at, connection.excused_at) > self._settings.dead_s:
                 connection.close(Ended(f"silent for {self._settings.dead_s:g} s"))
                 continue
             if now - connection.sent_at > self._settings.ping_s - _TICK_S:

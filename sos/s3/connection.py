@@ -232,8 +232,9 @@ class Connection(asyncio.Protocol):
     # --- what the server uses -----------------------------------------------------------------
     def on_deadline(self, now: float) -> None:
         """The deadline passed: the client is too slow at whatever it is doing."""
-        if self._writable is not None and self._transport is not None:
-            size = self._transport.get_write_buffer_size()
+        transport = self._transport
+        if transport is not None and (self._writable is not None or transport.is_closing()):
+            size = transport.get_write_buffer_size()
             if (
                 self._stalled_bytes - size >= CLIENT_BYTES_S_MIN * BODY_IDLE_S_MAX
             ):  # slow, but it reads
@@ -363,23 +364,33 @@ class Connection(asyncio.Protocol):
     def _end(self) -> None:
         """Close, or linger first when the client may still be sending (RFC 9112, 9.6)."""
         transport = self._transport
-        if transport is None or self._lost or transport.is_closing():
+        if transport is None or self._lost:
             return
         busy = (self._body is not None and not self._body.complete) or bool(self._pending)
-        if busy and not self._eof and self._can_half_close:
+        if busy and not self._eof and self._can_half_close and not transport.is_closing():
             self._lingering = True
             self._pending.clear()
             self._resume_reading()
             transport.write_eof()
             self.deadline = self.loop.time() + LINGER_S_MAX
         else:
-            transport.close()
+            self._close_when_sent(transport)
 
     def _close(self) -> None:
         self._must_close = True
         self._wake()
         if self._transport is not None and (self._lingering or self._waiter is None):
-            self._transport.close()
+            self._close_when_sent(self._transport)
+
+    def _close_when_sent(self, transport: asyncio.Transport) -> None:
+        """A transport waits for ever with what its client does not read.
+
+        It gets as long as an idle one: buffers below it, of the kernel and of TLS, hide a slow client's progress.
+        """
+        if not transport.is_closing():  # a second time, one with TLS forgets what it has to send
+            transport.close()
+        self._stalled_bytes = transport.get_write_buffer_size()
+        self.deadline = self.loop.time() + KEEP_ALIVE_S_MAX
 
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():

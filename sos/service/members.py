@@ -42,13 +42,11 @@ class MemberAddresses:
         return self._staying
 
     def _of_states(self, states: Iterable[MemberState]) -> tuple[PeerAddress, ...]:
-        return tuple(
-            PeerAddress(
-                node=member.node,
-                address=self._overrides.get(member.name, member.blob_address),
-            )
-            for member in states
-        )
+        return tuple(self.at(member.node, member.blob_address) for member in states)
+
+    def at(self, node: NodeId, address: str) -> PeerAddress:
+        """Of a node that says that it takes blobs at ``address``."""
+        return PeerAddress(node=node, address=self._overrides.get(node.partition("@")[0], address))
 
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         """Of ``nodes`` those that can be asked: members, and learners that have copies and count for nothing yet."""

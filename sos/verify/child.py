@@ -28,8 +28,9 @@ from sos.catalog.environment import (
     read_pointer,
 )
 from sos.catalog.model import BlobId, BlobRecord, NodeId
-from sos.catalog.store import check_format
+from sos.catalog.store import check_format, read_boundary
 from sos.catalog.views import View
+from sos.core.snapshots import is_as_installed
 from sos.errors import Corruption, MadeByNewer
 from sos.verify.findings import FINDINGS_MAX, Finding
 from sos.verify.readonly import ReadOnlyDisk
@@ -106,7 +107,9 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
                 applied_term=view.applied_term,
                 records=rows,
                 cluster_id=view.formation().cluster_id.hex(),
-                has_boundary=path.with_name("boundary").exists(),
+                is_as_installed=is_as_installed(
+                    read_boundary(path.parent), (view.applied_index, view.applied_term)
+                ),
             )
             audit(
                 transaction,

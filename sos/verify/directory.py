@@ -25,7 +25,8 @@ from sos.errors import (
 from sos.raft import quarantine
 from sos.raft.boots import BOOTS_NAME, decode_boots
 from sos.raft.identity import LOCK_NAME, MARK_NAME, PARTS, Empty, Formed, Identity, read_identity
-from sos.raft.journal import open_journal
+from sos.raft.journal import FileJournal, open_journal
+from sos.raft.snapshot import misfit_words, will_attach
 from sos.verify.findings import Finding, Progress
 from sos.verify.readonly import ReadOnlyDisk
 
@@ -113,16 +114,23 @@ class _Verification:
         self._marks(identity)
         self._aside(disk, identity)
         self._boots()
-        self._journal(identity)
+        journal = self._journal(identity)
+        try:
+            self._catalog(identity, journal)
+        finally:
+            if journal is not None:
+                journal.close()
+        return self._report
+
+    def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
         if (self._path / "catalog" / "current").exists():
             self._catalog_and_blobs(identity)
-            self._check_fit(identity)
+            self._check_fit(identity, journal)
         elif self._report.facts.get("journal_last", 0) > 1 or self._report.facts.get("term", 0) > 0:
             self._damage(
                 "catalog", "catalog/current", "missing, and the journal beside it is not empty"
             )
             self._note("blobs", "blobs", "not read: only the catalog says what they should be")
-        return self._report
 
     def _found(self, finding: Finding) -> None:
         self._report.findings.append(finding)
@@ -193,12 +201,12 @@ class _Verification:
             what = "fails its checks: the highest start numbers of the other nodes are forgotten"
             self._damage("identity", BOOTS_NAME, what)
 
-    def _journal(self, identity: Identity) -> None:
-        """By the code that a start runs: every record in force, the vote, and that they fit together."""
+    def _journal(self, identity: Identity) -> FileJournal | None:
+        """By the code that a start runs: every record in force, the vote, and that they fit together. It is left open."""
         directory = self._path / "journal"
         if not directory.is_dir():
             self._damage("journal", "journal", "the directory is missing")
-            return
+            return None
         total = sum(path.stat().st_size for path in directory.iterdir() if path.is_file())
         done = told = 0
 
@@ -219,14 +227,14 @@ class _Verification:
             raise
         except (StartRefused, FatalStop) as error:
             self._damage("journal", "journal", _short(error))
-            return
+            return None
         facts = self._report.facts
         facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
         facts["term"] = journal.getCurrentTerm()
         if journal.recovered.torn_tail:
             what = "the end was never synced, and the next start cuts it: nothing that counts"
             self._note("journal", "journal", what)
-        journal.close()
+        return journal
 
     def _catalog_and_blobs(self, identity: Identity) -> None:
         is_whole = False
@@ -260,7 +268,7 @@ class _Verification:
             raise NotVerifiable(document["newer"])
         return "end" in document
 
-    def _check_fit(self, identity: Identity) -> None:
+    def _check_fit(self, identity: Identity, journal: FileJournal | None) -> None:
         """Journal, catalog and identity are of one time and one cluster."""
         facts, formation = self._report.facts, identity.formation
         applied = facts.get("applied_index")
@@ -268,18 +276,17 @@ class _Verification:
             return
         if isinstance(formation, Formed) and formation.cluster_id.hex() != facts["cluster_id"]:
             self._damage("catalog", "catalog", "is of another cluster than the identity")
-        if "journal_last" not in facts:
+        if journal is None:
             return
-        first, last = facts["journal_first"], facts["journal_last"]
-        if last >= first and applied < first - 1:
-            what = f"ends at log index {applied}, the journal begins at {first}: an older copy"
-            self._damage("catalog", "catalog", what)
-        if applied > last:
-            what = f"the journal ends at log index {last}, the catalog at {applied}"
-            if facts["has_boundary"]:
-                self._note("journal", "journal", f"{what}: a start after a snapshot sets it right")
+        point = (applied, facts["applied_term"])
+        what = misfit_words(journal, point)
+        if not will_attach(journal, point, is_as_installed=facts["is_as_installed"]):
+            if applied < journal.first_index:
+                self._damage("catalog", "catalog", f"{what}: an older copy")
             else:
                 self._damage("journal", "journal", f"{what}: an older copy, or it lost its end")
+        elif applied > max(journal.last_index, 1):
+            self._note("journal", "journal", f"{what}: a start after a snapshot sets it right")
 
 
 def _short(error: Exception) -> str:

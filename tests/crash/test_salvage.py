@@ -7,17 +7,22 @@ import itertools
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from sos.blob.layout import prepare_directories
 from sos.catalog.codec import encode_formation
+from sos.catalog.commands import ReportHolders
 from sos.catalog.model import FormationRecord
 from sos.catalog.store import CatalogStore
+from sos.cli.recover import _picture
 from sos.clock import ManualClock, SystemIds
 from sos.core.recovery import Survey, listed_members, recover
 from sos.core.salvage import Use
+from sos.core.snapshots import encode_point
 from sos.disk import SystemDisk
 from sos.errors import EXIT_DAMAGE, StartRefused
 from sos.limits import MIB
@@ -27,8 +32,9 @@ from sos.raft.engine import NO_OP
 from sos.raft.identity import DataDirectory
 from sos.raft.journal import open_journal
 from sos.raft.quarantine import Note
-from sos.raft.snapshot import check_attached
-from tests.unit.catalog_samples import formation
+from sos.raft.snapshot import SnapshotPoint, check_attached
+from sos.verify.directory import verify_directory
+from tests.unit.catalog_samples import Log, blob_body, blob_id, create_bucket, formation, put, run
 
 APPLIED, LAST = 4, 6
 
@@ -103,6 +109,14 @@ def _damage_identity(path: Path) -> None:
         file.write(b"rot")
 
 
+def _older_journal(path: Path) -> None:
+    """Sound in itself, and of a time before the last entry of the catalog."""
+    store = CatalogStore.open(path / "catalog")
+    later = range(APPLIED + 1, LAST + 2)
+    store.apply([LogEntry(index=i, term=1, kind=EntryKind.NOOP, payload=b"") for i in later])
+    store.close()
+
+
 def _note(path: Path) -> None:
     """Damage that only others saw."""
     found = DataDirectory.load(SystemDisk(), str(path), name="n1")
@@ -138,6 +152,8 @@ CASES = [
     (_damage_catalog, 1, Use.LOG, True, 1, LAST),
     (_note, 1, Use.LOG, False, 1, LAST),
     (_damage_journal, 1, Use.CATALOG, False, APPLIED, APPLIED),
+    (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
+    (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),  # an older catalog
     (_note, 3, Use.ALL, False, APPLIED, LAST),
     (_damage_identity, 1, Use.ALL, False, APPLIED, LAST),
 ]
@@ -202,6 +218,46 @@ def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Pa
         damage(tmp_path / name)
         listed = listed_members(SystemDisk(), str(tmp_path / name), ManualClock())
         assert listed == frozenset(member.node for member in record.members)
+
+
+def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
+    """P1: two of three have every entry, but a member votes before it has the blobs."""
+    own, second, third = (member.node for member in _member(tmp_path).members)
+    store = CatalogStore.open(tmp_path / "catalog")
+    log = Log(index=APPLIED)
+    bodies = [put(str(n), blob_body(n, (second, third))) for n in (1, 2)]
+    lost = ReportHolders(node=second, sequence=1, gained=(), lost=(blob_id(1),))
+    run(store, log, create_bucket(), *bodies, lost)
+    store.close()
+
+    only = [own, second]
+    survey, plan = recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=False)
+
+    assert not plan.may_lose
+    assert "MAY BE LOST: the bytes of 1 objects" in _picture(survey, plan)[-1]
+
+
+@pytest.mark.parametrize("is_as_installed", [False, True])
+def test_verify_calls_a_journal_behind_its_catalog_what_a_start_does(
+    tmp_path: Path, is_as_installed: bool
+) -> None:
+    """Scenario 53: only a start right after the install of a copy sets it right, however long ago the last one was."""
+    _member(tmp_path)
+    _older_journal(tmp_path)
+    index = LAST + 1 if is_as_installed else APPLIED
+    entries = ((NO_OP, index - 1, 1), (NO_OP, index, 1))
+    with closing(CatalogStore.open(tmp_path / "catalog")) as store:
+        store.copy_snapshot(tmp_path / "copy")
+        point = SnapshotPoint(index=index, term=1, entries=entries)
+        store.install_snapshot(tmp_path / "copy", encode_point(point))
+    prepare_directories(str(tmp_path / "blobs"))
+    (tmp_path / "lock").touch()
+
+    report = verify_directory(tmp_path)
+
+    assert [one.is_damage for one in report.findings if one.part == "journal"] == [
+        not is_as_installed
+    ]
 
 
 def test_a_sector_that_cannot_be_read_tells_nothing(

@@ -386,7 +386,7 @@ def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
                 await asyncio.get_running_loop().sock_connect(sock, one.listener.getsockname())
                 idle.append(sock)
             pending = one.transport._pending
-            await until(lambda: 0 < len(pending) <= 64, "no more than 64 wait")
+            await until(lambda: len(pending) == 64, "so many wait, and no more")
             held = tracemalloc.get_traced_memory()[0] - before
             tracemalloc.stop()
             assert held < 200 * 8192

@@ -560,7 +560,7 @@ def test_two_nodes_with_one_name_do_not_form(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Issue, bad input: two nodes with one name: one line that says what to do."""
-    monkeypatch.setattr(formation, "_CONFLICT_S_MAX", 0.3)
+    monkeypatch.setattr(formation, "PEER_CONFLICT_S_MAX", 0.3)
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -585,7 +585,7 @@ def test_a_node_under_the_name_of_another_is_the_one_that_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Issue, bad input: the third machine was started as n2: it ends, the real n2 waits for n3."""
-    monkeypatch.setattr(formation, "_CONFLICT_S_MAX", 0.3)
+    monkeypatch.setattr(formation, "PEER_CONFLICT_S_MAX", 0.3)
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -617,6 +617,35 @@ def test_the_first_node_of_a_cluster_that_grew_joins_it_without_its_disk(tmp_pat
         await first.wipe()
         first.seeds, first.alone_s = first.seeds[:1], 30.0
         await first.start()
+        await until(lambda: first.record == record, "it is a node of the old cluster")
+        await _stop(first, *others)
+
+    asyncio.run(scenario())
+
+
+def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for_it(
+    tmp_path: Path,
+) -> None:
+    """P1: a new machine, whose clock is not set yet, would serve an empty store."""
+
+    async def scenario() -> None:
+        first, *others = members = _cluster(tmp_path)
+        for member in members:
+            await member.start()
+        record = await _formed(*members)
+        await first.wipe()
+        clock = ManualClock()
+        first.seeds, first.alone_s, first.clock = first.seeds[:1], 3.0, clock
+        await first.start()
+        transport = first.transport
+        assert transport is not None
+        await until(lambda: transport.refused_connections > 0, "it has refused a member")
+
+        clock.advance(first.alone_s + 1.0)
+
+        await until(lambda: bool(first.waiting or first.record), "it has looked again")
+        assert "begins no new one" in first.waiting[0]
+        clock.advance((SystemClock().wall_ms() - clock.wall_ms()) / 1000)
         await until(lambda: first.record == record, "it is a node of the old cluster")
         await _stop(first, *others)
 

@@ -25,6 +25,7 @@ from sos.raft.links import TransportSettings
 from sos.raft.messages import MessageRefused
 from tests.faults.simdisk import SimDisk
 from tests.integration.nodeports import (
+    CLUSTER,
     KEY,
     Node,
     address_of,
@@ -159,21 +160,25 @@ def test_a_lost_connection_is_back_at_once(run: Run) -> None:
     run(scenario())
 
 
-def test_a_restarted_peer_replaces_its_old_connection(run: Run) -> None:
-    """protocols.md 1.3: a higher boot number is the same node, later; the old connection's data is dropped."""
+def test_a_later_start_of_a_peer_waits_until_the_earlier_one_is_gone(run: Run) -> None:
+    """Scenario 56: it may be an image of the running one, which must not pass for put back."""
 
     async def scenario() -> None:
-        one, two = await _pair()
-        # The old process is frozen: its connection stays open, unseen by the new one.
+        boots = PeerBoots.load(SimDisk(), "/")
+        one, two = make_node("n1", boots=boots), make_node("n2")
+        await start_all(one, two)
+        await connected(one, two)
         again = make_node("n2", boot=2)
         again.transport.set_peers({"n1": one.address})
         await again.transport.start()
-        await until(
-            lambda: again.transport.connected() == (one.id,), "the new process is connected"
-        )
-        await until(lambda: one.handler.events[-2:] == [("-", two.id), ("+", two.id)], "replaced")
-        await until(lambda: _refused(two, RefusalCode.OLD_BOOT), "the old process is refused")
-        await close_all(one, two, again)
+        await until(lambda: _refused(again, RefusalCode.DUPLICATE_IDENTITY), "refused")
+        assert (two.transport.connected(), boots.highest) == ((one.id,), {two.id: 1})
+
+        await two.close()
+
+        await connected(one, again)
+        assert boots.highest == {two.id: 2}
+        await close_all(one, again)
 
     run(scenario())
 
@@ -381,6 +386,7 @@ def test_an_address_to_join_takes_whoever_answers(run: Run) -> None:
         nobody = listening_socket()
         address = address_of(nobody)
         nobody.close()
+        four.transport.set_membership(members=[one.id], removed=[])
         four.transport.set_joins([address])
         await four.transport.start()
         await until(lambda: bool(four.transport.status()[0].trouble), "said why")
@@ -415,6 +421,39 @@ def test_a_node_that_belongs_to_nothing_is_no_end_of_joining() -> None:
         await until(lambda: len(four.transport.claims()) == 2, "and then the cluster")
         assert len(lost.transport.claims()) == 1
         await close_all(lost, four, one)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("cluster_id", [None, CLUSTER], ids=["empty", "formed"])
+def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
+    cluster_id: bytes | None,
+) -> None:
+    """Neither is a member, and the member that both name starts last."""
+
+    async def scenario() -> None:
+        four, five = (make_node(name, cluster_id=cluster_id) for name in ("n4", "n5"))
+        nobody = listening_socket()
+        address = address_of(nobody)
+        nobody.close()
+        for node, other in ((four, five), (five, four)):
+            node.transport.set_membership(members=[node_id("n1")], removed=[])
+            node.transport.set_joins([other.address, address])
+            await node.transport.start()
+        await until(lambda: bool(four.transport.claims()), "they have met")
+        links: set[object] = set()
+        end = asyncio.get_running_loop().time() + 1.0
+
+        def is_over() -> bool:
+            links.update(four.transport._links.values())
+            return asyncio.get_running_loop().time() > end
+
+        await until(is_over, "a second has passed")
+        assert len(links) <= 3
+        one = make_node("n1", listener=listening_socket(int(address.rpartition(":")[2])))
+        await one.transport.start()
+        await until(lambda: len(one.transport.claims()) == 2, "both find the member")
+        await close_all(one, four, five)
 
     asyncio.run(scenario())
 
@@ -640,6 +679,26 @@ def test_a_name_is_resolved_off_the_loop(run: Run, monkeypatch: pytest.MonkeyPat
         await close_all(one, two)
 
     run(scenario())
+
+
+def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Scenario 44: a limit of processes, or low memory, passes."""
+
+    def refuse(_: object) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async def scenario() -> None:
+        one, two = make_node("n1"), make_node("n2")
+        one.transport.set_peers({"n2": f"localhost:{two.listener.getsockname()[1]}"})
+        await two.transport.start()
+        with monkeypatch.context() as patched:
+            patched.setattr("threading.Thread.start", refuse)
+            await one.transport.start()
+            await until(lambda: "no thread" in str(one.transport.status()[0].trouble), "told")
+        await connected(one, two)
+        await close_all(one, two)
+
+    asyncio.run(scenario())
 
 
 def test_what_cannot_be_reached_is_told() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
 import pytest
@@ -13,6 +14,7 @@ from sos.catalog.answers import Result
 from sos.catalog.model import Stored, StoredHeaders
 from sos.limits import KIB
 from sos.raft.node import RaftNode
+from sos.raft.quarantine import Note, leave_note
 from sos.service.requests import PutRequest
 from sos.service.storing import BodyStore
 from tests.crash.calls import Run, _target
@@ -201,8 +203,8 @@ def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) ->
     cluster, (leader, away, old) = run.cluster, run.roles()
     new = cluster.add("n4", "10.0.0.4")
     run.until(lambda: bool(new.gateways))
-    new.gateways[0].loop.pause()  # it copies for as long as is needed
     _ask_until(run, _ADD, lambda: _step(leader) == (4, False, True))
+    new.gateways[0].loop.pause()  # it copies for as long as is needed
     cluster.retire(away)
     cluster.world.run_for(16.0)  # nobody waits for that command any more
     old.is_leaving, run.asked = True, leader
@@ -298,3 +300,44 @@ def test_a_member_that_runs_is_not_moved_to_where_nobody_answers(run: Run) -> No
     assert said["state"] == "refused"
     assert "nothing answers at 10.0.9.9:9300" in said["reason"]
     assert _raft(leader).members == members
+
+
+# --- newcomers ----------------------------------------------------------------------------------------
+def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None:
+    """Bad input: it gets the log over its own connections, and would raise the write quorum of blobs that it cannot take."""
+    cluster = run.cluster
+    new = cluster.add("n4", "10.0.0.4")
+    new.start()
+    address = str(new.config.node.blob_listen)
+    listener = cluster.streams.listeners.pop(address)  # as behind a firewall
+
+    said = cluster.change(_ADD, seconds=10.0)
+
+    assert said["state"] == "working"
+    assert f"blob port, {address}: open that port" in said["step"]
+    assert "n4" not in cluster.listed()
+    cluster.streams.listeners[address] = listener
+    _carry_out(run, _ADD)
+
+
+def test_who_joins_by_a_damaged_member_comes_in_when_that_has_healed(run: Run) -> None:
+    """That one tells of no cluster while it waits with its damage, and the connection to it stays."""
+    cluster, (leader, damaged, other) = run.cluster, run.roles()
+    for machine in (damaged, other):
+        machine.kill()
+        cluster.retire(machine)
+    damaged.may_be_damaged = True
+    note = Note(incarnation=damaged.node_id.partition("@")[2], why="rot")
+    leave_note(damaged.disk, damaged.config.node.data, note)
+    damaged.start()
+    new = cluster.add("n4", "10.0.0.4")
+    join = (damaged.config.node.address,)
+    new.config = replace(new.config, node=replace(new.config.node, join=join))
+    new.start()
+    cluster.world.run_for(3.0)
+    assert new.member is None
+
+    cluster.machines |= {damaged.name: damaged, other.name: other}
+
+    run.until(lambda: new.member is not None)
+    assert leader.is_up

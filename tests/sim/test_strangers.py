@@ -17,6 +17,7 @@ from sos.catalog.model import AccessKeyId, Versioning
 from sos.core.rounds import Rounds
 from sos.errors import NotYet, Unavailable
 from sos.gateway import UseCases
+from sos.limits import PEER_CONFLICT_S_MAX
 from sos.raft.handshake import RefusalCode
 from sos.settings import parse_address
 from tests.crash.calls import PATHS, Run, _read
@@ -77,9 +78,10 @@ def _check_stays_outside(run: Run, stranger: Machine, why: RefusalCode) -> None:
     assert {link.name: link.refusal for link in links} == {"n1": why, "n2": why}
     assert stranger.member.raft.log_end == log_end
     assert (run.cluster.leader(), leader.member.raft.term) == (leader, term)
-    answers = run.cluster.call(partial(_read, "key"), stranger.gateways[0])
-    run.until(lambda: bool(answers))
-    assert isinstance(answers[0], Unavailable)
+    gateway = stranger.gateways[0]
+    answers = run.cluster.call(partial(_read, "key"), gateway)
+    run.until(lambda: bool(answers) or gateway.loop.is_dead)
+    assert all(isinstance(answer, Unavailable) for answer in answers)
 
 
 def test_the_second_node_with_one_identity_stays_outside() -> None:
@@ -97,6 +99,57 @@ def test_the_second_node_with_one_identity_stays_outside() -> None:
 
             assert twin.node_id == run.machine.node_id
             run.until(run.cluster.is_whole)
+
+
+def _ends(run: Run, twin: Machine) -> None:
+    """With 77, which moves nothing in its directory."""
+    twin.is_leaving = True  # until it ends with that code
+    assert run.cluster.world.wait_for(lambda: not twin.is_leaving, PEER_CONFLICT_S_MAX + 3.0)
+
+
+def test_an_image_of_a_running_node_ends_and_the_original_goes_on() -> None:
+    """Scenario 56; P8: it counts one start more than the original, which must not pass for put back."""
+    run = Run(PATHS["put_elsewhere"])
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.put("key", 100)
+        run.machine.kill()
+        with _image_of(run.machine, run, "10.0.0.9") as twin:
+            run.machine.start()
+            run.until(run.cluster.is_whole)
+            core = run.machine.core
+            twin.start()
+            twin.kill()  # with the start of the original it is now what an image of that would be
+
+            twin.start()
+
+            _ends(run, twin)
+            run.check()
+            assert run.machine.core is core
+            assert run.cluster.is_whole()
+
+
+def test_twins_that_have_found_one_member_each_do_not_stay() -> None:
+    """Scenario 56; P9: each of them and its member are a majority."""
+    run = Run(PATHS["put_elsewhere"])
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        run.machine.kill()
+        with _image_of(run.machine, run, "10.0.0.9") as twin:
+            world, second = run.cluster.world, run.cluster.machines["n2"]
+            second.kill()
+            run.machine.start()
+            world.run_for(0.5)
+            assert run.machine.core is not None
+            run.machine.core.loop.pause()  # for less than its link to the first member bears
+            twin.start()
+            second.start()
+            world.run_for(1.0)
+            run.machine.core.loop.resume()
+            assert twin.core is not None
+            assert twin.core._transport.connected() == (second.node_id,)
+
+            _ends(run, twin)
 
 
 def test_a_node_of_another_cluster_stays_outside() -> None:

@@ -277,7 +277,7 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
         {
             **row,
             "name": name,
-            "address": "10.0.0.1:32100",
+            "address": "[fd00::1]:3210",
             "s3": "10.0.0.1:9000",
             "version": version,
         }
@@ -298,7 +298,7 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
 
     lines = console.export_text().splitlines()
     told = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
-    assert told < next(at for at, line in enumerate(lines) if "10.0.0.1:32100" in line)
+    assert told < next(at for at, line in enumerate(lines) if "[fd00::1]:3210" in line)
     assert "version 1.0: n1; version 1.1: n2" in lines
 
 

@@ -68,6 +68,7 @@ def test_a_sound_cluster_has_no_finding() -> None:
     [
         (_status(cluster_id=None, members=[], waiting=["waiting for n2"]), Severity.BROKEN, "waiting for n2", "start"),
         (_status(leader=None), Severity.BROKEN, "no leader", "node ports"),
+        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "this node is cut off"),
         (_status(ready=False), Severity.BROKEN, "does not serve", "log"),
         (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "sos recover"),
         (_status(_row("n1"), _row("n2"), _row("n3", reachable=False)), Severity.AT_RISK, "no further node may fail", "member replace"),

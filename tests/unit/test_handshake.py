@@ -170,8 +170,8 @@ def _verdict(
     return refusal.code if refusal is not None else None
 
 
-def _live(node: str, *, boot: int = 3, session: bytes = b"s" * 8, connection: int = 6) -> LiveLink:
-    return LiveLink(node=node, boot=boot, session=session, connection=connection)
+def _live(node: str, *, session: bytes = b"s" * 8, connection: int = 6) -> LiveLink:
+    return LiveLink(node=node, boot=3, session=session, connection=connection)
 
 
 UNFORMED = replace(LOCAL, cluster_id=None)
@@ -274,10 +274,16 @@ VERDICTS = [
         RefusalCode.STALE_CONNECTION,
     ),
     (
-        "a restarted peer",
+        "a restarted peer, whose old link a stalling node has not dropped",
+        _claim(boot=4, session=b"t" * 8, connection=1),
+        {"known": Acquaintances(live=[replace(_live(_node("n2")), is_silent=True)])},
+        None,
+    ),
+    (
+        "an image of a running peer, started",
         _claim(boot=4, session=b"t" * 8, connection=1),
         {"known": Acquaintances(live=[_live(_node("n2"))])},
-        None,
+        RefusalCode.DUPLICATE_IDENTITY,
     ),
     (
         "a second process of one identity",

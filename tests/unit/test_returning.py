@@ -229,6 +229,19 @@ def test_a_directory_that_forgot_its_name_is_told(tmp_path: Path) -> None:
         _rejoin(tmp_path, name="n2")
 
 
+@pytest.mark.parametrize(("name", "why"), [("n2", "belongs to node 'n1'"), ("N1", "must be 1 to")])
+def test_a_directory_that_forgot_its_name_takes_no_other(
+    tmp_path: Path, name: str, why: str
+) -> None:
+    """Bad input: once it is written, the right one would be refused."""
+    listed = THREE | {_member(tmp_path, count=3).identity.node}
+    PeerBoots.load(DISK, str(tmp_path)).saw(OTHER, 1)
+    (tmp_path / "identity").write_bytes(b"rot")
+    with pytest.raises(StartRefused, match=why):
+        _rejoin(tmp_path, name=name, listed=listed)
+    assert not (tmp_path / "quarantine").exists()
+
+
 def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) -> None:
     """Protocols.md 3.7: the other one is no majority, so nobody could admit it again."""
     directory = _member(tmp_path, count=2)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import socket
 from concurrent.futures import Executor
 from types import SimpleNamespace
 from typing import cast
 from unittest.mock import create_autospec
 
 import pytest
+import uvloop
 
 from sos.catalog.model import ChecksumAlgorithm
 from sos.limits import HEADERS_S_MAX, MIB
@@ -31,7 +33,9 @@ class Handler:
         self.bodies: asyncio.Queue[bytes] = asyncio.Queue()
         self.refused: list[Exception] = []
         self.connection = Connection(self, asyncio.get_running_loop(), lambda _: None)
-        self.connection.connection_made(create_autospec(asyncio.Transport, instance=True))
+        transport = create_autospec(asyncio.Transport, instance=True)
+        transport.is_closing.return_value = False
+        self.connection.connection_made(transport)
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
         plan = BodyPlan(
@@ -82,3 +86,28 @@ def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
         assert [type(error) for error in handler.refused] == [BodyIdle]
 
     asyncio.run(trickle())
+
+
+def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
+    """P18: with bytes to send a transport waits for ever, and the client would keep its place."""
+
+    async def scenario() -> None:
+        loop, handler = asyncio.get_running_loop(), Handler()
+        lost: asyncio.Future[Connection] = loop.create_future()
+        connection = Connection(handler, loop, lost.set_result)
+        ours, theirs = socket.socketpair()
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        with theirs:
+            await loop.connect_accepted_socket(lambda: connection, ours)
+            connection.write(bytes(60_000))
+            connection.start_draining()
+            theirs.shutdown(socket.SHUT_WR)
+            assert connection.task is not None
+            await connection.task
+
+            assert connection.deadline is not None
+            connection.on_deadline(connection.deadline)
+
+            await asyncio.wait_for(lost, 5.0)
+
+    uvloop.run(scenario())
