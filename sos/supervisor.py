@@ -40,6 +40,7 @@ from sos.errors import (
 from sos.fork import Process, can_fork, fork_main
 from sos.inherit import prepare
 from sos.limits import DRAIN_S_MAX, LISTEN_BACKLOG
+from sos.output import make_lossy
 
 _CORE_STOP_S: Final = 2.0  # of the drain: hand the leadership over, close the catalog
 _KILL_S: Final = 0.5  # of the drain: what SIGKILL takes
@@ -483,6 +484,7 @@ class _Reviver:
 
 def serve(config: Config) -> int:
     """Run one node until it ends or is told to; the exit code. Raises: StartRefused."""
+    make_lossy()
     clock = SystemClock()
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()

@@ -17,7 +17,7 @@ from sos.telemetry import log
 _HEAD_BYTES_MAX: Final = 16 * 1024
 _BODY_BYTES_MAX: Final = 64 * 1024
 _LENGTH_DIGITS_MAX: Final = 19  # int() refuses thousands of them with an error of its own
-_REQUEST_S_MAX: Final = 10.0  # from the first byte of a head to the end of its body
+_REQUEST_S_MAX: Final = 10.0  # for a body to come, and for an answer to be taken
 _IDLE_S_MAX: Final = 60.0
 _CONNECTIONS_MAX: Final = 64
 
@@ -53,9 +53,10 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 @dataclass(slots=True, kw_only=True)
 class _State:
-    """What ``close`` needs of the running connections."""
+    """What is known of the running connections."""
 
     tasks: set[asyncio.Task[None]] = field(default_factory=set)
+    reading: dict[asyncio.StreamWriter, None] = field(default_factory=dict)  # the longest first
     is_closing: bool = False
 
 
@@ -83,7 +84,7 @@ class HttpServer:
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        if len(self._state.tasks) >= _CONNECTIONS_MAX:
+        if len(self._state.tasks) >= _CONNECTIONS_MAX and not self._make_room():
             writer.close()
             return
         self._state.tasks.add(task)
@@ -99,23 +100,45 @@ class HttpServer:
             log.error("admin.request.bug", exc_info=True)
         finally:
             self._state.tasks.discard(task)
-            writer.close()
+            writer.transport.abort()  # ``close`` would wait for a client that reads nothing
+
+    def _make_room(self) -> bool:
+        """Whoever has not sent a request for the longest time gives way: silent clients must not lock probes out."""
+        oldest = next(iter(self._state.reading), None)
+        if oldest is not None:
+            del self._state.reading[oldest]
+            oldest.transport.abort()
+        return oldest is not None
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.transport.set_write_buffer_limits(0)  # so ``drain`` waits for the last byte
         is_open = True
         while is_open:
             try:
-                request = await _read_request(reader)
+                request = await self._next_request(reader, writer)
             except BadRequest as error:
+                is_open = False
                 writer.write(_encode(Response(status=error.status, body=b""), is_open=False))
-                await writer.drain()
-                return
-            is_open = request.headers.get("connection", "").lower() != "close"
-            response = await self._handler(request)
-            is_head = request.method == "HEAD"
-            writer.write(_encode(response, is_open=is_open, is_head=is_head))
+            else:
+                is_open = request.headers.get("connection", "").lower() != "close"
+                response = await self._handler(request)
+                if writer.is_closing():
+                    return
+                writer.write(_encode(response, is_open=is_open, is_head=request.method == "HEAD"))
             async with asyncio.timeout(_REQUEST_S_MAX):
                 await writer.drain()
+            await asyncio.sleep(
+                0
+            )  # pipelined requests wait for nothing else, and Raft shares this loop
+
+    async def _next_request(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> Request:
+        self._state.reading[writer] = None
+        try:
+            return await _read_request(reader)
+        finally:
+            self._state.reading.pop(writer, None)
 
 
 async def _read_request(reader: asyncio.StreamReader) -> Request:

@@ -39,6 +39,8 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
     console = Console(width=None if Console().is_terminal else 140, stderr=as_json)
     if not now:
         rows = _rows(admin)
+        if not rows:
+            fail(f"the node at {admin} does not belong to a cluster yet")
         if as_json:
             click.echo(json.dumps({"nodes": rows}, indent=2))
         else:
@@ -68,23 +70,26 @@ def _rows(admin: Address) -> list[dict[str, Any]]:
     if answer.status != 200 or not isinstance(answer.body, dict):
         fail(f"the node at {admin} answered {answer.status}: {answer.body}")
     rows: list[dict[str, Any]] = answer.body["nodes"]
-    if not rows:
-        fail(f"the node at {admin} does not belong to a cluster yet")
     return rows
 
 
 def _follow(console: Console, admin: Address, request: str) -> list[dict[str, Any]]:
     """Until every node ended its pass, or is silent for too long; the last rows."""
     started = heard = time.monotonic()
-    rows: list[dict[str, Any]] = []
     with LiveLine(console) as line:
         while True:
             try:
                 rows = _rows(admin)
-                heard = time.monotonic()
             except AdminUnreachable:
                 if time.monotonic() - heard > _SILENT_S_MAX:
                     raise
+                rows = []
+            if rows:
+                heard = time.monotonic()
+            else:  # it starts again, and has to hear of the others anew
+                started = time.monotonic()
+                if started - heard > _SILENT_S_MAX:
+                    fail(f"the node at {admin} has not come back to its cluster: see `sos status`")
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:
                 return rows

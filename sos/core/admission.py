@@ -252,7 +252,7 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
     )
     # Who heals brings back what was; every removal waits for that.
     is_new = not comes_back(name, situation)
-    if is_new and node in situation.unreached:
+    if node in situation.unreached and (is_new or len(members.members) == 1):
         return _unreached(newcomer, situation.unreached[node])
     stops_writes = is_new and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):

@@ -37,7 +37,7 @@ from sos.core.reach import Reach
 from sos.core.risk import Risks
 from sos.core.rounds import Rounds
 from sos.core.scrubs import Scrubs
-from sos.core.snapshots import SnapshotFetch, decode_point
+from sos.core.snapshots import SnapshotFetch, installed_at
 from sos.core.sync_times import SyncTimes
 from sos.disk_sizes import disk_sizes
 from sos.errors import FatalStop, Removed
@@ -104,7 +104,7 @@ class Member:
         self._is_new = is_new
         self._became_member: Callable[[], None] | None = became_member
         self._loop = asyncio.get_running_loop()
-        boundary, listed = store.boundary(), store.members()
+        listed = store.members()
         self._was_member = any(one.node == self.node for one in listed.members)  # at this start
         self.sync_times = sync_times
         self.disk = DiskWatch(config.node.data, sizes=disk_sizes(config))
@@ -122,7 +122,7 @@ class Member:
                 entry_room_bytes=self.disk.floor_bytes,
                 vote_room_bytes=min(self.disk.floor_bytes // 8, MIB),
             ),
-            installed_at=None if boundary is None else decode_point(boundary),
+            installed_at=installed_at(store.boundary),
         )
         self.raft.wake = self._schedule_tick
         self.raft.wake_after = self._schedule_later_tick

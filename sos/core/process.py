@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 import traceback
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from sos.admin.server import AdminServer
@@ -288,13 +286,13 @@ class CoreProcess:
         else:
             text = "".join(traceback.format_exception(error))
             log.error("core.bug", why=repr(error), traceback=text, exit_code=code)
-        if code == EXIT_DAMAGE:
-            self._note_damage(str(error))
-        if isinstance(error, MajorityForgot):
-            with suppress(StartRefused, FatalStop):  # the next start finds out again
+        try:
+            if code == EXIT_DAMAGE:
+                self._note_damage(str(error))
+            if isinstance(error, MajorityForgot):
                 self._directory.write_knows_more()
-        sys.stderr.flush()
-        os._exit(code)
+        finally:  # what could not be noted, the next start finds out again
+            os._exit(code)
 
     def _note_damage(self, why: str) -> None:
         """The next start comes back as a wiped member, if there is somebody to heal it."""

@@ -37,7 +37,9 @@ class Reach:
     def _ask(self, learner: Newcomer, probe: _Probe) -> None:
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             probe.is_running = False
-            probe.trouble = None if is_done else str(values.get("error"))
+            probe.trouble = (
+                None if is_done else str(values["error"]).removeprefix("PeerUnreachable: ")
+            )
 
         arguments = {"node": learner.node, "address": learner.blob_address}
         probe.is_running = self._start_job("ping", arguments, ended) is not None

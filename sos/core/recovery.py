@@ -11,12 +11,13 @@ Rules (protocols.md 3.7, which leaves them open):
 from __future__ import annotations
 
 from collections.abc import Collection, Set
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from sos.catalog.codec import decode_formation
+from sos.catalog.environment import LmdbError
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore
 from sos.clock import Clock
@@ -126,8 +127,11 @@ def recover(
         if count_of(epoch) == count_of(heard) and epoch != heard:  # it began without this node
             raise StartRefused(left_behind_words(path))
         if made.lost and not is_sure:
-            has_rows = survey.salvage is None or survey.salvage.use is not Use.LOG
-            count = _blobs_left_out(directory, made.survivors.nodes) if has_rows else None
+            count = None
+            if survey.salvage is None or survey.salvage.use is not Use.LOG:
+                # The probe does not read every row of a large catalog; a rotten one must not bar the last way out.
+                with suppress(Corruption, LmdbError):
+                    count = _blobs_left_out(directory, made.survivors.nodes)
             made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
             _carry_out(disk, path, directory, survey, made, clock)
@@ -247,10 +251,7 @@ def _check_fit(disk: Disk, directory: DataDirectory) -> None:
     """Two sound parts may be of different times. Raises: StartRefused."""
     with closing(_open_catalog(directory)) as store:
         applied = store.applied()
-        try:
-            is_copy = is_as_installed(store.boundary(), applied)
-        except Corruption as error:
-            raise StartRefused(str(error), exit_code=EXIT_DAMAGE) from error
+        is_copy = is_as_installed(store.boundary, applied)
     with closing(_open_journal(disk, directory)) as journal:
         if not will_attach(journal, applied, is_as_installed=is_copy):
             raise StartRefused(misfit_words(journal, applied), exit_code=EXIT_DAMAGE)

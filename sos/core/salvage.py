@@ -95,8 +95,8 @@ def examine(
             is_attached = applied is not None and _holds(journal, *applied)
             if applied is not None and is_attached and not is_noted:
                 return Salvage(damage=damage, use=Use.ALL, applied=applied)
-            is_newest = applied is None or applied[0] <= journal.last_index
-            if is_newest and journal.first_index <= 1 <= journal.last_index:
+            is_complete = journal.first_index <= 1 <= journal.last_index
+            if is_complete and (applied is None or _is_up_to_date(journal, *applied)):
                 is_whole = applied is None
                 return Salvage(damage=damage, use=Use.LOG, applied=(1, 0), is_whole=is_whole)
             if applied is not None and is_attached:
@@ -168,6 +168,11 @@ def _journal(disk: Disk, directory: DataDirectory, troubles: list[str]) -> FileJ
             raise
         troubles.append(str(error))
         return None
+
+
+def _is_up_to_date(journal: FileJournal, index: int, term: int) -> bool:
+    """Raft dissertation 3.6.1: a longer log of an earlier term ends in entries that were never committed."""
+    return (journal.term_at(journal.last_index), journal.last_index) >= (term, index)
 
 
 def _holds(journal: FileJournal, index: int, term: int) -> bool:

@@ -38,9 +38,21 @@ def encode_point(point: SnapshotPoint) -> bytes:
     return pack([point.index, point.term, [list(entry) for entry in point.entries]])
 
 
-def is_as_installed(boundary: bytes | None, applied: tuple[int, int]) -> bool:
-    """Whether a catalog has applied nothing since it came as a copy. ``boundary``: what is kept beside it. Raises: PackingError."""
-    point = None if boundary is None else decode_point(boundary)
+def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
+    """Where a catalog stood when it came as a copy; ``boundary`` reads what is kept beside it.
+
+    None if it grew here, or if that has rotted: only a journal that does not fit needs it, and is damage without it.
+    """
+    try:
+        data = boundary()
+        return None if data is None else decode_point(data)
+    except (Corruption, PackingError):
+        return None
+
+
+def is_as_installed(boundary: Callable[[], bytes | None], applied: tuple[int, int]) -> bool:
+    """Whether such a catalog has applied nothing since."""
+    point = installed_at(boundary)
     return point is not None and (point.index, point.term) == applied
 
 

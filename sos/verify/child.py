@@ -108,7 +108,7 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
                 records=rows,
                 cluster_id=view.formation().cluster_id.hex(),
                 is_as_installed=is_as_installed(
-                    read_boundary(path.parent), (view.applied_index, view.applied_term)
+                    lambda: read_boundary(path.parent), (view.applied_index, view.applied_term)
                 ),
             )
             audit(

@@ -117,6 +117,12 @@ def _older_journal(path: Path) -> None:
     store.close()
 
 
+def _forked_journal(path: Path) -> None:
+    """Of an earlier term, and longer than what the catalog has applied since: its end was never committed."""
+    with closing(CatalogStore.open(path / "catalog")) as store:
+        store.apply([LogEntry(index=APPLIED + 1, term=2, kind=EntryKind.NOOP, payload=b"")])
+
+
 def _note(path: Path) -> None:
     """Damage that only others saw."""
     found = DataDirectory.load(SystemDisk(), str(path), name="n1")
@@ -154,6 +160,7 @@ CASES = [
     (_damage_journal, 1, Use.CATALOG, False, APPLIED, APPLIED),
     (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
     (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),  # an older catalog
+    (_forked_journal, 1, Use.CATALOG, False, APPLIED + 1, APPLIED + 1),
     (_note, 3, Use.ALL, False, APPLIED, LAST),
     (_damage_identity, 1, Use.ALL, False, APPLIED, LAST),
 ]
@@ -258,6 +265,13 @@ def test_verify_calls_a_journal_behind_its_catalog_what_a_start_does(
     assert [one.is_damage for one in report.findings if one.part == "journal"] == [
         not is_as_installed
     ]
+
+
+def test_rot_beside_a_copy_that_was_installed_long_ago_is_no_damage(tmp_path: Path) -> None:
+    """Only a start right after the install reads anything from that file; no repair would make it again."""
+    _member(tmp_path)
+    (tmp_path / "catalog" / "1" / "boundary").write_bytes(b"rot" * 10)
+    assert _recover(tmp_path, is_sure=False).salvage is None
 
 
 def test_a_sector_that_cannot_be_read_tells_nothing(

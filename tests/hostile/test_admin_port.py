@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -89,3 +90,55 @@ def test_what_is_no_request_gets_a_short_refusal(
     assert answer.split(b" ")[1] == status
     assert told == []
     assert capfd.readouterr().err == ""
+
+
+def test_silent_clients_lock_nobody_out() -> None:
+    """Faults 85: probes would call a sound node dead."""
+
+    async def scenario() -> bytes:
+        async with _served() as (port, _, _, release):
+            release.set()
+            silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(100)]
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"GET /probe HTTP/1.0\r\n\r\n")
+            answer = await asyncio.wait_for(reader.read(), 10)
+            assert await asyncio.wait_for(silent[0][0].read(), 10) == b""
+            for _, one in (*silent, (reader, writer)):
+                one.close()
+        return answer
+
+    assert asyncio.run(scenario()).endswith(b"/probe")
+
+
+def test_pipelined_requests_leave_the_loop_to_others() -> None:
+    """P18: it is that of Raft, and a leader that stands still for half a second is deposed."""
+
+    async def scenario() -> int:
+        async with _served() as (port, _, asked, release):
+            release.set()
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.sendall(b"GET /x HTTP/1.1\r\n\r\n" * 500)
+                await asked.wait()
+                return client.recv(1 << 20).count(b"200 OK")
+
+    assert asyncio.run(scenario()) < 10
+
+
+def test_a_client_that_reads_nothing_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P18: a transport that is only closed keeps its descriptor until all is sent."""
+    monkeypatch.setattr("sos.admin.http._REQUEST_S_MAX", 0.05)
+
+    async def scenario() -> None:
+        async with _served() as (port, _, asked, release):
+            release.set()
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.setblocking(False)
+                descriptors = len(os.listdir("/proc/self/fd"))
+                requests = (b"GET /" + b"x" * 15_000 + b" HTTP/1.1\r\n\r\n") * 2000
+                sending = asyncio.get_running_loop().sock_sendall(client, requests)
+                with pytest.raises(ConnectionError):
+                    await asyncio.wait_for(sending, 10)
+                assert asked.is_set()
+                assert len(os.listdir("/proc/self/fd")) == descriptors
+
+    asyncio.run(scenario())

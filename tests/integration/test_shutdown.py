@@ -123,6 +123,27 @@ def test_an_io_error_during_the_drain_is_not_forgotten(tmp_path: Path) -> None:
         assert (node.data / "blobs" / "disk-errors").exists()
 
 
+def test_an_io_error_ends_a_node_that_cannot_write_its_log(tmp_path: Path) -> None:
+    """Scenario 40; P19: the log may lie on the same failing disk."""
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,), gate = cluster.nodes, tmp_path / "gate"
+        node.prefix = ("sh", "-c", 'exec "$@" >/dev/full 2>&1', "sh")
+        node.environment["PYTHONUNBUFFERED"] = ""  # as in a service
+        node.environment["SOS_FAILPOINTS"] = f"journal.append.before_sync=eio@{gate}"
+        _started(cluster)
+        assert node.process is not None
+        gate.touch()
+
+        upload, rest = _begin_upload(node, "struck")
+        with upload:
+            upload.send(rest)
+            code = node.process.wait(timeout=DRAIN_S + 5)
+
+        node.process = None
+        assert code == EXIT_DISK
+        assert (node.data / "blobs" / "disk-errors").exists()
+
+
 def test_ctrl_c_twice_ends_the_drain(tmp_path: Path) -> None:
     """A person who presses Ctrl-C again does not wait for a client: exit code 0, no traceback, nothing is lost."""
     with Cluster(tmp_path, count=1) as cluster:

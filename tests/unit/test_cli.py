@@ -20,6 +20,7 @@ from rich.console import Console
 
 from sos.cli.presign import presign
 from sos.cli.progress import READY, Progress, node_state
+from sos.cli.scrub import _follow
 from sos.cli.status import render, show
 from sos.config import Address
 from sos.core.status import waiting_status
@@ -357,6 +358,21 @@ class _Admin:
         self.server.shutdown()
         self._thread.join()
         self.server.server_close()
+
+
+def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It knows no cluster at first, and then nothing of the others, which go on."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
+    admin = _Admin(
+        "n1", [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
+    )
+    try:
+        assert _follow(Console(file=io.StringIO()), admin.admin, "r") == [done]
+    finally:
+        admin.close()
 
 
 def _body(**changes: object) -> dict[str, Any]:

@@ -382,6 +382,15 @@ def test_who_heals_is_let_in_however_full_its_disk_is() -> None:
     assert isinstance(judge(_add("n4"), replace(situation, removals=lost)).step, ProposeList)
 
 
+def test_the_second_member_answers_at_its_blob_port_whatever_its_name() -> None:
+    """After `sos recover` a new machine may have the name of a lost one; with it no blob would find two holders."""
+    lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
+    situation = _situation("n1", removals=lost, **_newcomer("n4"))
+    assert isinstance(judge(_add("n4"), situation).step, ProposeList)
+    unreached = dict.fromkeys(situation.newcomers, "no answer")
+    assert isinstance(judge(_add("n4"), replace(situation, unreached=unreached)).step, Wait)
+
+
 def test_a_leader_hands_over_before_it_is_removed() -> None:
     """protocols.md 3.5: the library's leader counts itself always."""
     match = {_node("n1"): 5, _node("n2"): 99}
