@@ -127,9 +127,8 @@ class HttpServer:
                 writer.write(_encode(response, is_open=is_open, is_head=request.method == "HEAD"))
             async with asyncio.timeout(_REQUEST_S_MAX):
                 await writer.drain()
-            await asyncio.sleep(
-                0
-            )  # pipelined requests wait for nothing else, and Raft shares this loop
+            # Pipelined requests wait for nothing else, and Raft shares this loop.
+            await asyncio.sleep(0)
 
     async def _next_request(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

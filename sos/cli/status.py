@@ -160,7 +160,6 @@ def _members(rows: list[dict[str, Any]], *, is_narrow: bool) -> Table:
             row["s3"],
             row.get("version") or "?",
         ]
-        table.add_row(
-            *map(escape, cells[: len(table.columns)])
-        )  # an IPv6 address looks like markup
+        # An IPv6 address looks like markup.
+        table.add_row(*map(escape, cells[: len(table.columns)]))
     return table

@@ -51,9 +51,8 @@ class Situation:
     away_s_min: float = 10.0  # so long a member was away before a wiped one takes its place
     newcomers: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # neither listed nor removed
     learners: frozenset[NodeId] = frozenset()  # fed now
-    unreached: Mapping[NodeId, str] = field(
-        default_factory=dict
-    )  # of these: why not at its blob port
+    # Those of them that have not answered at their blob ports, and why.
+    unreached: Mapping[NodeId, str] = field(default_factory=dict)
     match_index: Mapping[NodeId, int] = field(default_factory=dict)  # of members and learners
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)  # as they told last
     in_sync: frozenset[NodeId] = frozenset()  # also learners

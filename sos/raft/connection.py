@@ -118,9 +118,8 @@ class Connection(asyncio.BufferedProtocol):
         self.joint = False  # both are formed, in one cluster: the switchboard sets it when it opens
         self.settled: asyncio.Future[None] = loop.create_future()  # open or ended
         self.created_at = self.heard_at = self.sent_at = loop.time()
-        self.excused_at = (
-            self.created_at
-        )  # its silence before that may have been this process's own
+        # Its silence before that may have been this process's own.
+        self.excused_at = self.created_at
         self._loop = loop
         self._switchboard = switchboard
         self._handshake = Handshake(dialing=wanted is not None, key=key, nonce=nonce)

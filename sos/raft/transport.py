@@ -83,12 +83,10 @@ class NodeTransport:
         self.identity = identity
         self.refused_frames = 0  # wrong MAC, replayed, too long, not of the schema
         self.refused_connections = 0  # either side refused, or there was no proof of the key
-        self.sought_by: Claim | None = (
-            None  # a node of a cluster that dialed this one, let in or not
-        )
-        self.twin_seen_by: set[str] = (
-            set()
-        )  # names that go on talking to another process with this identity
+        # A node of a cluster that dialed this one, let in or not.
+        self.sought_by: Claim | None = None
+        # Names that go on talking to another process with this identity.
+        self.twin_seen_by: set[str] = set()
         self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
         self._key = key
         self._listener = Listener(listener, self._adopt, name="transport")
