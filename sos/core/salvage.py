@@ -20,6 +20,7 @@ from sos.errors import EXIT_DAMAGE, StartRefused
 from sos.raft.engine import NO_OP
 from sos.raft.identity import DataDirectory, Empty, Formed, Identity, any_mark
 from sos.raft.journal import FileJournal, open_journal
+from sos.raft.snapshot import holds
 from sos.values import value
 
 
@@ -92,7 +93,7 @@ def examine(
     journal = None if "journal" in wiped else _journal(disk, directory, troubles)
     if journal is not None:
         try:
-            is_attached = applied is not None and _holds(journal, *applied)
+            is_attached = applied is not None and holds(journal, *applied)
             if applied is not None and is_attached and not is_noted:
                 return Salvage(damage=damage, use=Use.ALL, applied=applied)
             is_complete = journal.first_index <= 1 <= journal.last_index
@@ -173,7 +174,3 @@ def _journal(disk: Disk, directory: DataDirectory, troubles: list[str]) -> FileJ
 def _is_up_to_date(journal: FileJournal, index: int, term: int) -> bool:
     """Raft dissertation 3.6.1: a longer log of an earlier term ends in entries that were never committed."""
     return (journal.term_at(journal.last_index), journal.last_index) >= (term, index)
-
-
-def _holds(journal: FileJournal, index: int, term: int) -> bool:
-    return journal.first_index <= index <= journal.last_index and journal.term_at(index) == term

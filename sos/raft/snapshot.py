@@ -42,7 +42,7 @@ def decide_install(log: LogView, commit_index: int, point: SnapshotPoint) -> Ins
     """Keep a log that holds entry S with the same term: what follows S there may be acknowledged (Raft, 7)."""
     if point.index <= commit_index:
         return InstallDecision.IGNORE
-    if log.first_index <= point.index <= log.last_index and log.term_at(point.index) == point.term:
+    if holds(log, point.index, point.term):
         return InstallDecision.RAISE_COMMIT
     return InstallDecision.INSTALL
 
@@ -59,7 +59,7 @@ def must_finish_install(
         return False
     if log.last_index < log.first_index:
         return False  # no install leaves it empty: it was lost, and its votes with it
-    return not _holds(log, point.index, point.term)
+    return not holds(log, point.index, point.term)
 
 
 def check_attached(log: LogView, applied: tuple[int, int]) -> None:
@@ -67,7 +67,7 @@ def check_attached(log: LogView, applied: tuple[int, int]) -> None:
 
     Raises: LogDetached, if the entry applied last is not in the log: this node lost something.
     """
-    if not _holds(log, *applied):
+    if not holds(log, *applied):
         raise LogDetached(misfit_words(log, applied))
 
 
@@ -75,7 +75,7 @@ def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool
     """Whether a start on these two passes ``check_attached``. ``is_as_installed``: the catalog is a copy, and applied nothing."""
     if log.last_index < log.first_index:
         return applied[0] <= 1  # the start writes the first entry
-    return is_as_installed or _holds(log, *applied)
+    return is_as_installed or holds(log, *applied)
 
 
 def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
@@ -86,5 +86,6 @@ def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
     )
 
 
-def _holds(log: LogView, index: int, term: int) -> bool:
+def holds(log: LogView, index: int, term: int) -> bool:
+    """Whether the log has that very entry."""
     return log.first_index <= index <= log.last_index and log.term_at(index) == term

@@ -606,15 +606,21 @@ def test_a_node_under_the_name_of_another_is_the_one_that_ends(
     asyncio.run(scenario())
 
 
+async def _with_first_wiped(tmp_path: Path) -> tuple[FormationRecord, list[Member]]:
+    """A cluster whose first member is stopped, and has lost its disk."""
+    members = _cluster(tmp_path)
+    for member in members:
+        await member.start()
+    record = await _formed(*members)
+    await members[0].wipe()
+    return record, members
+
+
 def test_the_first_node_of_a_cluster_that_grew_joins_it_without_its_disk(tmp_path: Path) -> None:
     """P1, P16: its command line is still that of a cluster of one; the members that miss it find it before it begins anew."""
 
     async def scenario() -> None:
-        first, *others = members = _cluster(tmp_path)
-        for member in members:
-            await member.start()
-        record = await _formed(*members)
-        await first.wipe()
+        record, (first, *others) = await _with_first_wiped(tmp_path)
         first.seeds, first.alone_s = first.seeds[:1], 30.0
         await first.start()
         await until(lambda: first.record == record, "it is a node of the old cluster")
@@ -629,11 +635,7 @@ def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for
     """P1: a new machine, whose clock is not set yet, would serve an empty store."""
 
     async def scenario() -> None:
-        first, *others = members = _cluster(tmp_path)
-        for member in members:
-            await member.start()
-        record = await _formed(*members)
-        await first.wipe()
+        record, (first, *others) = await _with_first_wiped(tmp_path)
         clock = ManualClock()
         first.seeds, first.alone_s, first.clock = first.seeds[:1], 3.0, clock
         await first.start()

@@ -415,7 +415,7 @@ MUTANTS: Final = (
         "a copy is installed over a longer log that matches it",
         "P1",
         "raft/snapshot.py",
-        "    if log.first_index <= point.index <= log.last_index and log.term_at(point.index) == point.term:\n"
+        "    if holds(log, point.index, point.term):\n"
         "        return InstallDecision.RAISE_COMMIT\n",
         "",
         "unit/test_raft_rules.py::test_a_matching_log_is_kept",

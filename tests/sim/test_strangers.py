@@ -84,8 +84,9 @@ def _check_stays_outside(run: Run, stranger: Machine, why: RefusalCode) -> None:
     assert all(isinstance(answer, Unavailable) for answer in answers)
 
 
-def test_the_second_node_with_one_identity_stays_outside() -> None:
-    """Scenario 56; P8, P9: an image of a stopped node is started beside it."""
+@contextmanager
+def _with_twin() -> Iterator[tuple[Run, Machine]]:
+    """A whole cluster, and an image of one of its nodes before that one's last start; not started."""
     run = Run(PATHS["put_elsewhere"])
     with listening(run.cluster), closing(run.cluster):
         run.begin()
@@ -94,11 +95,16 @@ def test_the_second_node_with_one_identity_stays_outside() -> None:
         with _image_of(run.machine, run, "10.0.0.9") as twin:
             run.machine.start()
             run.until(run.cluster.is_whole)
+            yield run, twin
 
-            _check_stays_outside(run, twin, RefusalCode.DUPLICATE_IDENTITY)
 
-            assert twin.node_id == run.machine.node_id
-            run.until(run.cluster.is_whole)
+def test_the_second_node_with_one_identity_stays_outside() -> None:
+    """Scenario 56; P8, P9: an image of a stopped node is started beside it."""
+    with _with_twin() as (run, twin):
+        _check_stays_outside(run, twin, RefusalCode.DUPLICATE_IDENTITY)
+
+        assert twin.node_id == run.machine.node_id
+        run.until(run.cluster.is_whole)
 
 
 def _ends(run: Run, twin: Machine) -> None:
@@ -109,24 +115,17 @@ def _ends(run: Run, twin: Machine) -> None:
 
 def test_an_image_of_a_running_node_ends_and_the_original_goes_on() -> None:
     """Scenario 56; P8: it counts one start more than the original, which must not pass for put back."""
-    run = Run(PATHS["put_elsewhere"])
-    with listening(run.cluster), closing(run.cluster):
-        run.begin()
-        run.put("key", 100)
-        run.machine.kill()
-        with _image_of(run.machine, run, "10.0.0.9") as twin:
-            run.machine.start()
-            run.until(run.cluster.is_whole)
-            core = run.machine.core
-            twin.start()
-            twin.kill()  # with the start of the original it is now what an image of that would be
+    with _with_twin() as (run, twin):
+        core = run.machine.core
+        twin.start()
+        twin.kill()  # with the start of the original it is now what an image of that would be
 
-            twin.start()
+        twin.start()
 
-            _ends(run, twin)
-            run.check()
-            assert run.machine.core is core
-            assert run.cluster.is_whole()
+        _ends(run, twin)
+        run.check()
+        assert run.machine.core is core
+        assert run.cluster.is_whole()
 
 
 def test_twins_that_have_found_one_member_each_do_not_stay() -> None:
