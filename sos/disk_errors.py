@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 from contextlib import suppress
 from math import ceil
 from pathlib import Path
 from typing import Final
 
-from sos.disk_sizes import disk_sizes
+from sos.disk_sizes import disk_sizes, free_bytes
 from sos.errors import EXIT_DISK, StartRefused
 from sos.settings import Config
 
@@ -27,7 +26,7 @@ def note_disk_error(config: Config, now_ms: int) -> None:
     """The node has ended with 74. A full disk or a file of another user ends it so as well, and says nothing against the disk."""
     note = _path(config)
     with suppress(OSError):
-        if shutil.disk_usage(note.parent).free < disk_sizes(config).floor or _is_shut_out(config):
+        if free_bytes(note.parent) < disk_sizes(config).floor or _is_shut_out(config):
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)

@@ -16,6 +16,8 @@ from sos.settings import Config, TestConfig
 
 _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # pages of the catalog while a segment fills
+_SCARCE_INODES: Final = 4096
+_INODE_BYTES: Final = 1 * MIB  # so a reserve of 512 MiB is one of 512 files, too
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +29,16 @@ class DiskSizes:
     segment: int
     journal_kept_min: int
     journal_kept_max: int
+
+
+def free_bytes(path: str | os.PathLike[str]) -> int:
+    """What may still be written on the disk of ``path``; less where inodes run out first. Raises: OSError."""
+    space = os.statvfs(path)
+    free = space.f_bavail * space.f_frsize
+    # Some file systems count none, and say 0 in all or -1 free.
+    if space.f_files and 0 <= space.f_favail < _SCARCE_INODES:
+        return min(free, space.f_favail * _INODE_BYTES)
+    return free
 
 
 def disk_sizes(config: Config) -> DiskSizes:

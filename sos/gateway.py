@@ -268,6 +268,7 @@ async def open_gateway(
     stack.callback(reader.close)
     courtesy = Courtesy(edges.clock)
     access = CatalogAccess(link, reader, courtesy=courtesy)
+    link.on_state(access.follow_generation)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
     files = await _open_files(inheritance, f"{data}/blobs", edges)
@@ -289,6 +290,7 @@ async def open_gateway(
         is_named=access.is_named,
         on_lost=notices.lost,
         pace=courtesy.take,
+        held_bytes_max=_memory(config).uploads,
         ids=edges.ids,
         clock=edges.clock,
     )
@@ -360,6 +362,8 @@ async def _open_files(inheritance: Inheritance, directory: str, edges: Edges) ->
         reserve_bytes=disk_sizes(inheritance.config).reserve,
     )
     await files.remove_leftovers()
+    if inheritance.gateway == 0:
+        await files.renumber_bad()
     return files
 
 

@@ -137,7 +137,7 @@ class TestConfig:
     wiped_away_s: float = 10.0  # protocols.md 1.6
     alone_s: float = 3.0  # members dial at least every two seconds whom they miss
     disk_calm_s: float = 600.0  # a second error of the disk within this keeps the node down as long
-    stopped_reader_s: float = 30.0  # then a gateway that was stopped in a read is killed
+    stopped_reader_s: float = 30.0  # then a gateway that stays stopped is killed
     clock_file: str = ""  # seconds by which this node's wall clock is off; see clock.py
     failpoints: str = ""  # armed crash points; see failpoints.py
 

@@ -9,7 +9,7 @@ The public parts (``sos.blob`` itself imports nothing):
     prepare_directories(directory)                     at formation: the 256 directories, fsynced
     BlobFiles(directory, *, on_fatal, clock=..., ids=..., threads=8, reserve_bytes=...)
         .create(blob_id) -> BlobSink                   ``async with files.create(id) as sink: await sink.write(data);
-                                                       stored = await sink.commit()``; leaving without commit keeps nothing
+                                                       stored = await sink.commit()``; leaving before commit keeps nothing
         await .open(blob_id, *, size_bytes=None, crc64=None) -> BlobFile
                                                        raises FileNotFoundError (not here), Corruption (damaged)
         await .open_any(blob_id, *, crc64, index) -> BlobFile     also a bad copy, if that block of it is sound

@@ -47,21 +47,23 @@ def held_bytes() -> int:
     return sum(list(_held.values()))
 
 
-def aligned_buffer(count: int, *, skip: int = 0) -> memoryview:
-    """A writable buffer of ``count`` bytes, of any content, whose byte ``skip`` lies on a page boundary."""
+def aligned_buffer(count: int, *, skip: int = 0, is_held: bool = True) -> memoryview:
+    """A writable buffer of ``count`` bytes, of any content, whose byte ``skip`` lies on a page boundary.
+
+    ``is_held``: it counts in ``held_bytes``.
+    """
     assert skip <= count
     region = _region(count + PAGE_BYTES)
     view = region.getbuffer()
-    _held[id(region)] = len(view)
+    if is_held:
+        _held[id(region)] = len(view)
     start = -(_address(view) + skip) % PAGE_BYTES
     return view[start : start + count]
 
 
 def block_buffer(count: int) -> memoryview:
     """As ``aligned_buffer``, for bytes on their way out: they do not count as held."""
-    view = _region(count + PAGE_BYTES).getbuffer()
-    start = -_address(view) % PAGE_BYTES
-    return view[start : start + count]
+    return aligned_buffer(count, is_held=False)
 
 
 def _region(count: int) -> _Region:

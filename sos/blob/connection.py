@@ -43,7 +43,9 @@ class Connection(asyncio.BufferedProtocol):
     ``seal_out`` and ``seal_in`` are set by the handshake; sealed frames before that are an error of ours.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, takes_uploads: bool = False) -> None:
+        """``takes_uploads``: what arrives counts as their memory. Answers have bounds of their own, and slow readers."""
+        self._takes_uploads = takes_uploads
         self.seal_out: Seal | None = None
         self.seal_in: Seal | None = None
         self._transport: asyncio.Transport | None = None
@@ -114,7 +116,7 @@ class Connection(asyncio.BufferedProtocol):
             start = position + FRAME_HEAD.size
             if stop - start < length and start + length > len(self._buffer):
                 # The bytes behind the checksum of DATA go to the disk from here.
-                payload = aligned_buffer(length, skip=CRC.size)
+                payload = aligned_buffer(length, skip=CRC.size, is_held=self._takes_uploads)
                 self._filled = stop - start
                 payload[: self._filled] = self._buffer[start:stop]
                 self._kind, self._payload = kind, payload
@@ -163,6 +165,13 @@ class Connection(asyncio.BufferedProtocol):
     def is_closing(self) -> bool:
         """Whether this side closed it, or it is gone."""
         return self._transport is None or self._transport.is_closing()
+
+    @property
+    def unsent_bytes(self) -> int:
+        """What was written and the socket has not taken yet."""
+        if self._transport is None or self._transport.is_closing():
+            return 0
+        return self._transport.get_write_buffer_size()
 
     def trust(self, seal_in: Seal, seal_out: Seal) -> None:
         """The handshake succeeded: requests and bodies may pass from now on."""

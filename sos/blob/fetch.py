@@ -23,12 +23,14 @@ from sos.blob.turns import Pace, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import Corruption, Unavailable
 from sos.failpoints import hit
-from sos.limits import BLOCK_BYTES
+from sos.limits import BLOCK_BYTES, PEER_DEAD_S
 
 _Blocks = AsyncGenerator[memoryview, None]
 # Streams that wait for their first block from this node's disk. There are as many threads for it; each further stream
 # would only hold a block while thousands of others have their turn on the loop.
 _OPENING_MAX: Final = 8
+# Well above what a peer is given for its answer: where all disks are merely busy, asking others would only have them taken for down.
+_STALLED_S: Final = 2.5 * PEER_DEAD_S
 
 
 def least_busy(
@@ -245,9 +247,11 @@ class BlobReader:
                         async for block in blocks:
                             index += 1
                             yield block
-                except Unavailable as error:
-                    unreachable, last_error = True, error
-                except (FileNotFoundError, Corruption) as error:
+                except (Unavailable, FileNotFoundError, Corruption) as error:
+                    # Its traceback would keep this frame, and the last block, until the collector comes.
+                    error.__traceback__ = None
+                    if isinstance(error, Unavailable):
+                        unreachable, last_error = True, error
                     last_error = last_error or error
                 if index == stop:
                     return
@@ -261,10 +265,14 @@ class BlobReader:
                 raise Unavailable(told) if unreachable else Corruption(told)
 
     def _sources(self, wanted: _Wanted, *, local: bool) -> list[PeerAddress | None]:
-        """``None`` is this node. Members that do not answer probes come last."""
+        """``None`` is this node. Members that do not answer probes come last; this disk first, unless it is behind."""
         others = [holder for holder in wanted.holders if holder.node != self._self_id]
         others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
-        return [None, *others] if local else [*others]
+        sources: list[PeerAddress | None] = [*others]
+        if local:
+            awake = sum(not self._peers.is_suspect(holder.node) for holder in others)
+            sources.insert(awake if self._files.is_behind(_STALLED_S) else 0, None)
+        return sources
 
     async def _from_bad_copies(self, wanted: _Wanted, index: int, stop: int) -> _Blocks:
         """Blocks from the first member that has a copy, good or bad, of which block ``index`` is sound, as far as that one goes."""

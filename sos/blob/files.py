@@ -6,7 +6,6 @@ Several gateway processes share the directory. Nothing is kept in memory that an
 from __future__ import annotations
 
 import asyncio
-import os
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -29,11 +28,12 @@ from sos.blob.pins import Pins
 from sos.blob.quarantine import BadCopy, Quarantine
 from sos.blob.reading import BlobFile, OpenedFile
 from sos.blob.sink import BlobSink, Spool, StoredBlob, write_error
-from sos.blob.threads import DiskThreads
+from sos.blob.threads import DiskThreads, to_its_end
 from sos.blob.under_way import CopiesUnderWay
 from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.disk import Disk, Lock, SystemDisk, is_no_space
+from sos.disk_sizes import free_bytes
 from sos.errors import Corruption, DiskFull, FatalStop, StartRefused
 from sos.failpoints import hit
 from sos.limits import BLOB_RESERVE_BYTES
@@ -73,7 +73,13 @@ class BlobFiles:
         self._bulk = DiskThreads(count=BULK_THREADS, name="blob-bulk", on_fatal=on_fatal)
         self._bad = Quarantine(self._disk, directory)
         self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
-        self._token, self._lock = self._claim_temporary_directory()
+        self._begun = BegunCopies(self._disk, directory, has_room=self.has_room)
+        self._token = self._new_name()
+        try:
+            self._lock = self._claim_temporary_directory()
+        except DiskFull:
+            self._remove_leftovers()  # half an upload may have taken the last blocks
+            self._lock = self._claim_temporary_directory()
         self._spool = Spool(
             disk=self._disk,
             directory=directory,
@@ -81,21 +87,29 @@ class BlobFiles:
             threads=self._threads,
             new_name=self._new_name,
             check_space=self._check_space,
-            begun=BegunCopies(self._disk, directory, has_room=self.has_room),
+            begun=self._begun,
         )
         self._scanned: list[_SortedIds] | None = None  # by directory
         self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)  # that began before it
 
-    def _claim_temporary_directory(self) -> tuple[str, Lock]:
+    def _claim_temporary_directory(self) -> Lock:
         """A directory of this process alone. The lock is taken first: a directory without a held lock is a leftover."""
-        token = self._new_name()
-        path = f"{self._directory}/{TEMPORARY}/{token}"
+        path = f"{self._directory}/{TEMPORARY}/{self._token}"
         lock = self._disk.lock(path + ".lock")
-        self._disk.mkdir(path)
-        return token, lock
+        try:
+            self._disk.mkdir(path)
+        except DiskFull:
+            self._disk.unlink(path + ".lock")  # starts are tried every second
+            lock.close()
+            raise
+        return lock
 
     def _new_name(self) -> str:
         return self._ids.random_bytes(8).hex()
+
+    def is_behind(self, seconds: float) -> bool:
+        """Whether a read or write has been waiting so long for this disk."""
+        return self._threads.is_behind(seconds)
 
     # --- write, read ------------------------------------------------------------------------------
     def create(self, blob_id: BlobId, *, is_copy: bool = False) -> BlobSink:
@@ -116,7 +130,7 @@ class BlobFiles:
 
         Raises: FileNotFoundError (not here), Corruption, Unavailable (it cannot be read now).
         """
-        opened = await self._threads.submit(self._open, blob_id, from_disk=from_disk)
+        opened = await _handed_over(self._threads.submit(self._open, blob_id, from_disk=from_disk))
         file = BlobFile(opened, self._threads, blob_id)
         wrong_size = size_bytes is not None and file.size_bytes != size_bytes
         wrong_crc = crc64 is not None and file.crc64 != crc64
@@ -134,7 +148,7 @@ class BlobFiles:
 
         Raises: FileNotFoundError (there is none), Unavailable (it cannot be read now).
         """
-        opened = await self._threads.submit(self._open_any, blob_id, crc64, index)
+        opened = await _handed_over(self._threads.submit(self._open_any, blob_id, crc64, index))
         return BlobFile(opened, self._threads, blob_id)
 
     def _open_any(self, blob_id: BlobId, crc64: bytes, index: int) -> OpenedFile:
@@ -171,7 +185,7 @@ class BlobFiles:
     async def not_begun(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Those of which nothing is here: no file, and no copy to go on with."""
         return await self._threads.submit(
-            lambda: [b for b in self._absent(blob_ids) if not self._spool.begun.has(b)]
+            lambda: [b for b in self._absent(blob_ids) if not self._begun.has(b)]
         )
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
@@ -182,12 +196,8 @@ class BlobFiles:
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
         """Store all of ``blobs``; when this returns each survives power loss. Raises: DiskFull, FatalStop, Unavailable."""
-        job = self._bulk.submit(store_together, self._spool, blobs)
-        try:
-            await asyncio.shield(job)
-        except asyncio.CancelledError:
-            await asyncio.wait((job,))  # nobody looks for these files before they are whole or gone
-            raise
+        # Nobody looks for these files before they are whole or gone.
+        await to_its_end(self._bulk.submit(store_together, self._spool, blobs))
 
     def _verify(self, blob_id: BlobId) -> StoredBlob:
         """Re-read the whole replica, as the disk has it. Raises: FileNotFoundError, Corruption, Unavailable (it cannot be read now)."""
@@ -240,6 +250,10 @@ class BlobFiles:
     async def bad_copies(self) -> list[BadCopy]:
         """All that lies in quarantine."""
         return await self._slow.submit(self._bad.copies)
+
+    async def renumber_bad(self) -> None:
+        """At the start of a node: bad copies that an older release put away are found, too."""
+        await self._slow.submit(self._bad.renumber)
 
     async def remove_bad(self, copies: Sequence[BadCopy]) -> None:
         """Remove from quarantine what nobody needs any more, in the order of ``bad_copies``. Raises: OSError."""
@@ -349,7 +363,7 @@ class BlobFiles:
     def _remove_temporary_directory(self, path: str, lock: Lock) -> int:
         names = self._disk.listing(path)
         for name in names:
-            if not self._spool.begun.put_aside(f"{path}/{name}"):
+            if not self._begun.put_aside(f"{path}/{name}"):
                 self._disk.unlink(f"{path}/{name}")
         self._disk.rmdir(path)
         self._unlink_if_there(path + ".lock")
@@ -358,7 +372,7 @@ class BlobFiles:
 
     async def forget_begun(self) -> int:
         """Remove begun copies that nobody went on with since the last call; how many."""
-        return await self._slow.submit(self._spool.begun.forget_old)
+        return await self._slow.submit(self._begun.forget_old)
 
     def _sync_names(self, directory: str) -> None:
         """The names in ``directory`` are durable. Raises: FatalStop, also if it is gone; Unavailable (no descriptors)."""
@@ -373,8 +387,7 @@ class BlobFiles:
 
     def free_bytes(self) -> int:
         """Bytes that this process may still write, the reserve not counted."""
-        space = os.statvfs(self._directory)
-        return max(space.f_bavail * space.f_frsize - self._reserve_bytes, 0)
+        return max(free_bytes(self._directory) - self._reserve_bytes, 0)
 
     def has_room(self) -> bool:
         """Whether a new blob is taken: more than the reserve is free."""
@@ -391,6 +404,20 @@ class BlobFiles:
         self._bulk.close()
         self._slow.close()
         self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
+
+
+async def _handed_over(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
+    """The result; if the caller is cancelled the thread goes on, and what it opens is closed."""
+    try:
+        return await asyncio.shield(opening)
+    except asyncio.CancelledError:
+        opening.add_done_callback(_close_unwanted)
+        raise
+
+
+def _close_unwanted(opening: asyncio.Future[OpenedFile]) -> None:
+    if not opening.cancelled() and opening.exception() is None:
+        opening.result().close()
 
 
 class _SortedIds:

@@ -27,6 +27,11 @@ class Piece:
 class Target(Protocol):
     """Where a lane leads: a local sink or a stream to a peer. Left without ``commit`` it keeps nothing."""
 
+    @property
+    def unsent_bytes(self) -> int:
+        """Of what ``write`` took: what waits in this process for another node."""
+        ...
+
     async def write(self, data: Buffer, crc: int | None = None) -> None: ...
 
     async def commit(self) -> StoredBlob: ...
@@ -48,6 +53,8 @@ class Lane:
         self.is_committing = False
         self.was_dropped = False
         self._target = target
+        self._opened: Target | None = None
+        self._new_bytes = 0  # pushed since the last look
         self._on_change = on_change
         self._pieces: list[Piece | None] = []  # few, for they are blocks; None: the end of the body
         self._waiting: asyncio.Future[None] | None = None
@@ -58,11 +65,22 @@ class Lane:
         """Neither stored yet nor failed."""
         return self.stored is None and self.error is None
 
+    @property
+    def unsent_bytes(self) -> int:
+        """What this process keeps in memory for the member: queued here, or in front of a socket."""
+        return self.queued_bytes + (0 if self._opened is None else self._opened.unsent_bytes)
+
+    def unsent_since_last_look(self) -> int:
+        """Those of ``unsent_bytes`` that were here at the last call already."""
+        new_bytes, self._new_bytes = self._new_bytes, 0
+        return max(self.unsent_bytes - new_bytes, 0)
+
     def push(self, piece: Piece | None) -> None:
         """Queue a piece; ``None`` ends the body."""
         self._pieces.append(piece)
         if piece is not None:
             self.queued_bytes += len(piece.data)
+            self._new_bytes += len(piece.data)
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
 
@@ -78,6 +96,7 @@ class Lane:
     async def _run(self) -> None:
         try:
             async with self._target() as target:
+                self._opened = target
                 while (piece := await self._next()) is not None:
                     await target.write(piece.data, piece.crc)
                     del piece  # its memory goes now, not when a slow client has sent the next one
@@ -90,6 +109,7 @@ class Lane:
             self.error = self.error or PeerUnreachable(f"ended by {type(error).__name__}")
             raise
         finally:
+            self._opened = None
             self._pieces.clear()
             self.queued_bytes = 0
             self._on_change()

@@ -23,6 +23,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Final
 
+from sos.blob.aligned import held_bytes
 from sos.blob.bad_copies import BadCopies
 from sos.blob.connection import Buffer, Connection, deadline
 from sos.blob.exchange import PeerExchange
@@ -41,7 +42,7 @@ from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.errors import Corruption, DiskFull, FatalStop, Unavailable
-from sos.limits import BLOCK_BYTES, PEER_DEAD_S
+from sos.limits import BLOCK_BYTES, GIB, PEER_DEAD_S
 from sos.telemetry import Seldom, log
 
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
@@ -49,6 +50,9 @@ __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer
 CONNECTIONS_MAX: Final = 1024
 STRANGERS_MAX: Final = 512  # connections in their handshake; each holds at most 8 KiB
 INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # one DATA frame
+# Between requests. A member that lost its power closes nothing; one that lives connects again.
+_SILENT_S_MAX: Final = 300.0
+_BEHIND_S: Final = 1.0
 
 
 Handler = Callable[[PeerExchange], Awaitable[None]]
@@ -66,14 +70,17 @@ class PeerServer:
         on_lost: Callable[[BlobId], None],
         admit: Admit = lambda _: None,
         pace: Pace = at_once,
+        held_bytes_max: int = GIB,
         ids: IdSource | None = None,
         clock: Clock | None = None,
     ) -> None:
         """``is_named``: whether this node's catalog names a blob. ``on_lost``: a copy of ours is missing, or went to quarantine.
 
         ``admit``: the reason to refuse a proven member (an incarnation that a committed list removed), or ``None``.
-        ``pace``: of blocks that another member copies.
+        ``pace``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
+        replicas are refused while the disk is behind.
         """
+        self._held_bytes_max = held_bytes_max
         self._pace = pace
         self._files = files
         self._identity = identity
@@ -131,7 +138,7 @@ class PeerServer:
             await asyncio.wait(tasks)
 
     def _connected(self) -> Connection:
-        connection = Connection()
+        connection = Connection(takes_uploads=True)
         task = asyncio.ensure_future(self._serve(connection))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -170,7 +177,8 @@ class PeerServer:
             self._strangers -= 1
 
     async def _exchange(self, connection: Connection, sender: NodeId) -> None:
-        _, content = await connection.read_sealed(Frame.REQUEST)
+        async with deadline(_SILENT_S_MAX):
+            _, content = await connection.read_sealed(Frame.REQUEST)
         head = decode_request(content)
         exchange = PeerExchange(connection, head, sender)
         handler = self._handler(exchange)
@@ -206,6 +214,8 @@ class PeerServer:
         if blob_id is None:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
             return
+        if self._files.is_behind(_BEHIND_S) and held_bytes() > self._held_bytes_max:
+            raise Unavailable("its disk is behind, and no memory is left to wait in")
         exchange.accept()
         async with self._files.create(blob_id) as sink:
             async for data, crc in exchange.body():

@@ -71,6 +71,11 @@ class PutStream:
         self._crc64 = 0
         self.is_ended = False
 
+    @property
+    def unsent_bytes(self) -> int:
+        """What ``write`` took and the socket has not."""
+        return self._connection.unsent_bytes
+
     async def write(self, data: Buffer, crc: int | None = None) -> None:
         """Send the next piece, at most 1 MiB. Raises: PeerUnreachable, PeerFull, PeerRefused."""
         if crc is None:
@@ -285,7 +290,6 @@ class PeerClient:
             try:
                 return pooled, await _ask(pooled, head, answer_s_max)
             except PeerUnreachable as error:
-                pooled.abort()
                 if isinstance(error.__cause__, TimeoutError):
                     self.suspect(peer, down=True)
                     raise
@@ -293,10 +297,8 @@ class PeerClient:
         connection = await self._connect(peer)
         try:
             return connection, await _ask(connection, head, answer_s_max)
-        except BaseException as error:
-            connection.abort()
-            if isinstance(error, PeerUnreachable):
-                self.suspect(peer, down=True)
+        except PeerUnreachable:
+            self.suspect(peer, down=True)
             raise
 
     async def _connect(self, peer: PeerAddress) -> Connection:
@@ -354,9 +356,14 @@ class PeerClient:
 
 
 async def _ask(connection: Connection, head: RequestHead, answer_s_max: float) -> AnswerHead:
+    """The first answer; without one, also when this is cancelled, the connection is closed."""
     connection.write_sealed(Frame.REQUEST, encode_request(head))
-    async with deadline(answer_s_max):
-        return await _read_answer(connection)
+    try:
+        async with deadline(answer_s_max):
+            return await _read_answer(connection)
+    except BaseException:
+        connection.abort()
+        raise
 
 
 async def _read_answer(connection: Connection) -> AnswerHead:

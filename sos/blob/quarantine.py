@@ -7,6 +7,7 @@ Files ``NUMBER.ID``: the bad copies of one blob are numbered from 1, without a g
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import count, takewhile
 from typing import NamedTuple
 
@@ -52,6 +53,15 @@ class Quarantine:
             if blob is not None:
                 found.append(BadCopy(blob, name))
         return found
+
+    def renumber(self) -> None:
+        """Close gaps: an older release counted through all blobs. What cannot be renamed now stays as it is."""
+        paths: dict[BlobId, Iterator[str]] = {}
+        for blob, name in reversed(self.copies()):
+            path = next(paths.setdefault(blob, self._paths(blob)))
+            with suppress(OSError):
+                if not self._disk.exists(path):
+                    self._disk.rename(f"{self._directory}/{name}", path)
 
     def remove(self, copies: Sequence[BadCopy]) -> None:
         """Raises: OSError."""

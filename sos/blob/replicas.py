@@ -14,6 +14,7 @@ from sos.blob.aligned import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.files import BlobFiles
 from sos.blob.format import Buffer
 from sos.blob.handshake import PeerAddress
+from sos.blob.laggards import Laggards
 from sos.blob.lane import Lane, Piece
 from sos.blob.lateness import Lateness
 from sos.blob.peer_client import PeerClient
@@ -42,7 +43,6 @@ _PIECE_S_MAX: Final = 4.0
 _WINDOW_BYTES_MAX: Final = 8 * MIB  # queued for one member of one write
 _WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES
 _WINDOWS_BYTES: Final = 64 * MIB  # shared by the writes of this process
-_LINGERING_BYTES: Final = 32 * MIB  # queued for members that are late, of all writes
 _REST_S_MIN: Final = (
     0.02  # design, section 5: how long the members beyond the quorum are waited for
 )
@@ -78,8 +78,7 @@ class BlobWriter:
         self._clock = clock or SystemClock()
         self._lateness = Lateness(self._clock)
         self._room = room or UploadRoom()
-        self._active = 0
-        self._lingering: set[Lane] = set()
+        self._laggards = Laggards(self._clock, room_bytes=self._room.held_bytes_max)
         self._background: set[asyncio.Task[None]] = set()
 
     async def write(
@@ -96,27 +95,26 @@ class BlobWriter:
         (none, because disks are full), QueueFull (no memory for another upload), FatalStop.
         """
         assert quorum >= 1
-        with self._room.upload():
-            return await self._write(chunks, blob_id, members, quorum)
+        upload = Upload(quorum=quorum, clock=self._clock, blob_id=blob_id)
+        with self._room.upload(), self._laggards.watching(upload):
+            return await self._write(upload, chunks, members, quorum)
 
     async def _write(
         self,
+        upload: Upload,
         chunks: AsyncIterator[Buffer],
-        blob_id: BlobId,
         members: Sequence[PeerAddress],
         quorum: int,
     ) -> WrittenBlob:
         started = self._clock.monotonic()
-        upload = Upload(quorum=quorum, clock=self._clock, blob_id=blob_id)
-        self._active += 1
         try:
             for member in self._chosen(members, quorum):
-                upload.lanes.append(self._lane(member, blob_id, upload.moved))
+                upload.lanes.append(self._lane(member, upload.blob_id, upload.moved))
             async with aclosing(_pieces(chunks, self._clock)) as pieces:
                 async for piece in pieces:
                     await upload.push(piece, self._window_bytes())
                     del piece  # else all uploads would wait for what each of them holds
-                    await self._room.wait()
+                    await self._room.wait(self._laggards.make_room)
             hit("put.replicate.sent")
             upload.finish()
             await upload.wait_for_quorum()
@@ -128,8 +126,6 @@ class BlobWriter:
         except BaseException:
             self._undo(upload, members)
             raise
-        finally:
-            self._active -= 1
         written = upload.result()
         self._leave_late(upload, members, quorum_at)
         return written
@@ -145,9 +141,10 @@ class BlobWriter:
 
     # --- members ----------------------------------------------------------------------------------
     def _chosen(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
-        """Members that are not down; if that is no quorum, all: one of them may just have come back."""
+        """Members that are up and keep up, as far as that is a quorum; at worst all: one may just have come back."""
         up = [member for member in members if not self._peers.is_down(member)]
-        return up if len(up) >= quorum else list(members)
+        free = [member for member in up if not self._laggards.has_backlog(member.node)]
+        return next((some for some in (free, up) if len(some) >= quorum), list(members))
 
     def _lane(self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]) -> Lane:
         if member.node == self._self_id:
@@ -155,7 +152,8 @@ class BlobWriter:
         return Lane(member.node, lambda: self._peers.put(member, blob_id), changed)
 
     def _window_bytes(self) -> int:
-        return max(_WINDOW_BYTES_MIN, min(_WINDOW_BYTES_MAX, _WINDOWS_BYTES // self._active))
+        share_bytes = _WINDOWS_BYTES // self._laggards.uploads
+        return max(_WINDOW_BYTES_MIN, min(_WINDOW_BYTES_MAX, share_bytes))
 
     # --- after the answer -------------------------------------------------------------------------
     def is_slow(self, node: NodeId) -> bool:
@@ -170,24 +168,13 @@ class BlobWriter:
                 self._lateness.finished(lane.node, behind_s=0.0)
             if lane.node != self._self_id and (lane.is_alive or lane.was_dropped):
                 self._peers.suspect(addresses[lane.node])
-            if lane.is_alive and self._may_linger(lane):
+            if lane.is_alive and self._laggards.linger(lane):
                 self._spawn(self._await_late(lane, upload, quorum_at))
-
-    def _may_linger(self, lane: Lane) -> bool:
-        """Whether ``lane`` may go on: a member that is slow for long must not gather the bodies of many writes here."""
-        if (
-            lane.queued_bytes + sum(late.queued_bytes for late in self._lingering)
-            > _LINGERING_BYTES
-        ):
-            lane.give_up("too late")
-            return False
-        self._lingering.add(lane)
-        return True
 
     async def _await_late(self, lane: Lane, upload: Upload, quorum_at: float) -> None:
         await asyncio.wait((lane.task,), timeout=BLOB_DURABLE_S_MAX)
         self._lateness.finished(lane.node, behind_s=self._clock.monotonic() - quorum_at)
-        self._lingering.discard(lane)
+        self._laggards.ended(lane)
         if upload.holds(lane):
             self._on_late_holder(upload.blob_id, lane.node)
         else:

@@ -1,7 +1,7 @@
 """Memory for bodies on their way in, of one gateway: newcomers are refused before it is gone.
 
 What counts is what is really held, so thousands of slow clients cost little, and a few fast ones in front of a slow disk
-much. Replicas that other members send are counted, and never refused: a node that is short of memory stays in touch.
+much. Replicas that other members send are counted, but not refused here: a node that is short of memory stays in touch.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ class UploadRoom:
 
     def __init__(self, budget_bytes: int = GIB, held: Callable[[], int] = held_bytes) -> None:
         self._budget_bytes = budget_bytes
+        self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)  # beyond it all wait
         self._held = held
         self._uploads = 0
 
@@ -40,15 +41,18 @@ class UploadRoom:
         finally:
             self._uploads -= 1
 
-    async def wait(self) -> None:
-        """Until the next piece may be taken: disks and members are behind. Raises: QueueFull when that takes too long."""
-        held_max = min(self._budget_bytes // 2, _HELD_BYTES_MAX)
-        if self._held() <= held_max:
+    async def wait(self, make_room: Callable[[], None]) -> None:
+        """Until the next piece may be taken: disks and members are behind. ``make_room`` is called meanwhile, often.
+
+        Raises: QueueFull when that takes too long.
+        """
+        if self._held() <= self.held_bytes_max:
             return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
                 # Buffers are let go of in threads, too: looking is cheaper than being told.
-                while self._held() > held_max:  # noqa: ASYNC110
+                while self._held() > self.held_bytes_max:
+                    make_room()
                     await asyncio.sleep(_LOOK_S)
         except TimeoutError as error:
             raise QueueFull("the disks took nothing for too long") from error

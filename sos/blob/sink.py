@@ -70,12 +70,14 @@ class Spool:
 
 
 class BlobSink:
-    """Writes one blob. Use as ``async with``: leaving without ``commit`` removes everything, also after an error.
+    """Writes one blob. Use as ``async with``: leaving before ``commit`` removes everything, also after an error.
 
     Of a copy (``is_copy``) that ends early for want of a source, what was written is kept for ``go_on``.
 
     Not for use by two tasks at once. Pieces are kept by reference until written: do not change a buffer after ``write``.
     """
+
+    unsent_bytes: Final = 0  # ``lane.Target``: nothing here waits for another node
 
     def __init__(self, spool: Spool, blob_id: BlobId, *, is_copy: bool = False) -> None:
         self._spool = spool
@@ -91,7 +93,6 @@ class BlobSink:
         self._direct: File | None = None
         self._temporary = ""
         self._offset = 0
-        self._final = ""  # set once the file has its name, if nothing had that name before
         self._kept = False
 
     @property
@@ -153,7 +154,7 @@ class BlobSink:
     async def commit(self) -> StoredBlob:
         """Close the blob; when this returns it survives power loss.
 
-        Order: write, fsync(file), rename, fsync(directory). Raises: as ``write``; nothing is stored then.
+        Order: write, fsync(file), rename, fsync(directory). Raises: as ``write``; nothing counts as stored then.
         """
         await self._wait_for_job()
         if self._error is not None:
@@ -168,15 +169,15 @@ class BlobSink:
         )
 
     async def _in_thread(self, work: Callable[[], None]) -> None:
-        """A cancelled caller leaves the thread running; ``abort`` waits for it and takes the file back."""
+        """A cancelled caller leaves the thread running; ``abort`` waits for it."""
         self._job = self._spool.threads.submit(work)
         await asyncio.shield(self._job)
         self._job = None
 
     async def abort(self, *, keeps: bool = False) -> None:
-        """Leave no trace of this blob. The id was never told to anyone as stored, so a renamed file may go too.
+        """Remove what is half written. ``keeps``: except for ``go_on``.
 
-        ``keeps``: except for ``go_on``.
+        A file that has its name is whole, and stays: a comparison may have counted it by now. Else it is an orphan for the sweep.
         """
         self._queued, self._queued_bytes = [], 0
         removal = asyncio.ensure_future(self._abort(keeps=keeps))
@@ -306,12 +307,8 @@ class BlobSink:
             hit("put.spool.written")
             self._file.fsync()
             hit("put.spool.synced")
-            final = blob_path(directory, self._blob_id)
-            replaces = disk.exists(final)  # a copy that was counted before must outlive our abort
-            disk.rename(self._temporary, final)
+            disk.rename(self._temporary, blob_path(directory, self._blob_id))
             self._temporary = ""
-            # Of a copy, others may have been told already: a second attempt ended at the same time.
-            self._final = "" if replaces or self._is_copy else final
             hit("put.blob.renamed")
             disk.fsync_directory(blob_directory(directory, self._blob_id))
             hit("put.blob.dirsynced")
@@ -324,9 +321,8 @@ class BlobSink:
         self._close_files()
         if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
             return
-        name = self._temporary or self._final
-        if name and self._spool.disk.exists(name):
-            self._spool.disk.unlink(name)
+        if self._temporary and self._spool.disk.exists(self._temporary):
+            self._spool.disk.unlink(self._temporary)
 
 
 def _begun_error(error: OSError, path: str) -> Exception:

@@ -7,7 +7,7 @@ The pace is that of the slowest member of the fastest quorum. A member beyond th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -89,6 +89,14 @@ class Upload:
             return
         for lane in behind:
             lane.give_up("fell behind")
+
+    def go_without(self, nodes: Collection[NodeId]) -> None:
+        """Drop those of ``nodes`` for which this write keeps memory, if the others are a quorum."""
+        alive = [lane for lane in self.lanes if lane.is_alive]
+        if sum(lane.node not in nodes for lane in alive) >= self._quorum:
+            for lane in alive:
+                if lane.node in nodes and lane.unsent_bytes:
+                    lane.give_up("fell behind")
 
     def finish(self) -> None:
         """The source ended: the lanes commit."""

@@ -24,6 +24,7 @@ from sos.catalog.answers import (
 )
 from sos.catalog.command_codec import (
     command_level,
+    command_weight,
     decode_command,
     decode_versioned,
     encode_command,
@@ -61,6 +62,7 @@ __all__ = [
     "OPERATIONS",
     "OPERATIONS_MAX",
     "command_level",
+    "command_weight",
     "decode_command",
     "decode_entry",
     "decode_formation",

@@ -627,11 +627,18 @@ COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
 } | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
+_DELETES_TAGS: Final = (bytes([6]), bytes([34]))  # DeleteObjects, and a delete that bypasses locks
+_KEYS_WEIGHT: Final = 64  # a thousand keys are 20 KB and 20 ms
 
 
 def is_long_report(data: bytes) -> bool:
     """Whether ``data`` begins as a ``ReportHolders`` and is long enough for the blobs of a bundle."""
     return len(data) > _LONG_REPORT_BYTES and data[1] == _REPORT_TAG
+
+
+def command_weight(data: bytes) -> int:
+    """How many bytes of ordinary commands take about as long to apply as ``data``; of any bytes."""
+    return len(data) * (_KEYS_WEIGHT if data[1:2] in _DELETES_TAGS else 1)
 
 
 def command_level(data: bytes) -> int:

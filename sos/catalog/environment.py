@@ -12,7 +12,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, Protocol, cast
 
@@ -85,6 +85,7 @@ MAP_BYTES: Final = 1 << 40
 READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
+INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
 DATA_FILE: Final = "data.mdb"
 POINTER: Final = "current"
 
@@ -251,10 +252,10 @@ def make_generation(directory: Path, generation: int) -> Path:
     return path
 
 
-def remove_other_generations(directory: Path, generation: int) -> None:
-    """Remove what is not in use; readers that still map a removed file keep it until they close."""
+def remove_generations(directory: Path, is_unused: Callable[[int], bool]) -> None:
+    """Readers that still map a removed file keep it until they close."""
     for path in directory.iterdir():
-        if path.name.isdigit() and path.name != str(generation):
+        if path.name.isdigit() and is_unused(int(path.name)):
             shutil.rmtree(path)
 
 

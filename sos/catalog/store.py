@@ -14,6 +14,7 @@ from sos.catalog.answers import CopyPoint, MemberList
 from sos.catalog.batch import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
 from sos.catalog.environment import (
     DATA_FILE,
+    INCOMING,
     GrowthRoom,
     LmdbError,
     begin,
@@ -24,7 +25,7 @@ from sos.catalog.environment import (
     open_copy,
     open_writer,
     read_pointer,
-    remove_other_generations,
+    remove_generations,
     sync_path,
     write_pointer,
 )
@@ -102,7 +103,9 @@ class CatalogStore:
         """
         path = Path(directory)
         generation = read_pointer(path)
-        remove_other_generations(path, generation)
+        remove_generations(path, lambda other: other != generation)
+        for copy in path.glob(f"{INCOMING}/*"):
+            copy.unlink(missing_ok=True)
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)
         except LmdbError as error:
@@ -283,7 +286,8 @@ class CatalogStore:
 
     def remove_old_generations(self) -> None:
         """Free the disk space of replaced generations; for later than the gateways' change to the new one."""
-        remove_other_generations(self._directory, self._generation)
+        current = self._generation  # this runs in a thread, perhaps beside the next install
+        remove_generations(self._directory, lambda other: other < current)
 
 
 def check_snapshot(file: str | Path) -> CopyPoint:

@@ -113,6 +113,11 @@ class Contacts:
         self._dial()
         self._note_away(nodes)
 
+    def connected_members(self) -> list[NodeId]:
+        """Also those that this node was only told of."""
+        known = {NodeId(member.node) for member in self._known_members()}
+        return sorted(known.intersection(self._transport.connected()))
+
     def are_enough(self, peers: Collection[str]) -> bool:
         """Whether this node, a member, is a majority together with ``peers``."""
         members = self._raft.members

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from sos.disk_sizes import DiskSizes
+from sos.disk_sizes import DiskSizes, free_bytes
 
 _RELEASE_FACTOR: Final = 1.25  # low ends only when clearly above the reserve: no flapping
 
@@ -23,9 +23,10 @@ class DiskWatch:
 
     def look(self) -> bool:
         """Look again; True when ``is_low`` changed."""
-        self._measure()
+        space = os.statvfs(self._path)
+        self.total_bytes = space.f_blocks * space.f_frsize
         factor = _RELEASE_FACTOR if self.is_low else 1.0
-        was_low, self.is_low = self.is_low, self.free_bytes < self._reserve_bytes * factor
+        was_low, self.is_low = self.is_low, self.room_bytes() < self._reserve_bytes * factor
         return was_low != self.is_low
 
     @property
@@ -35,10 +36,5 @@ class DiskWatch:
 
     def room_bytes(self) -> int:
         """Free bytes now. Never remembered: a foreign process fills a small disk within milliseconds."""
-        self._measure()
+        self.free_bytes = free_bytes(self._path)
         return self.free_bytes
-
-    def _measure(self) -> None:
-        stat = os.statvfs(self._path)
-        self.free_bytes = stat.f_bavail * stat.f_frsize
-        self.total_bytes = stat.f_blocks * stat.f_frsize

@@ -75,11 +75,8 @@ class HolderReports:
             batch = {blob: self._news.pop(blob) for blob in list(islice(self._news, _BLOBS_MAX))}
             is_all = not self._news
             error = await self._send(batch)
-            if error is not None:
-                for blob, has in batch.items():
-                    self._news.setdefault(blob, has)
-                if not is_failing:
-                    log.warning("core.holders.unreported", blobs=len(batch), why=error)
+            if error is not None and not is_failing:
+                log.warning("core.holders.unreported", blobs=len(batch), why=error)
             is_failing = error is not None
             if is_all or is_failing:
                 for answered in waiting:
@@ -88,7 +85,7 @@ class HolderReports:
         self._task = None
 
     async def _send(self, batch: dict[BlobId, bool]) -> str | None:
-        """Why the report is not, or not certainly, in the catalog; None: it is."""
+        """Why the report is not, or not certainly, in the catalog; None: it is. What may be missing there is kept."""
         if not batch:
             return None
         self._sequence += 1
@@ -104,9 +101,16 @@ class HolderReports:
             try:
                 result = await self._propose(command)
             except NotYet as error:
-                # What can be told is; a comparison that rests on the rest fails.
+                # What can be told is; a comparison that rests on the rest fails, and tells it again. Kept here, it would
+                # fail every later report, too.
                 await self._propose(replace(command, owes_lost=False))
                 return str(error)
         except (Unavailable, OutcomeUnknown) as error:
-            return str(error)
-        return result.name if isinstance(result, Rejection) else None
+            why = str(error)
+        else:
+            if not isinstance(result, Rejection):
+                return None
+            why = result.name
+        for blob, has in batch.items():
+            self._news.setdefault(blob, has)
+        return why

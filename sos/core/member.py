@@ -170,15 +170,6 @@ class Member:
             clock=clock,
             ids=ids,
         )
-        self.snapshots = SnapshotFetch(
-            raft=self.raft,
-            store=store,
-            start_job=self.jobs.start,
-            cancel_job=self.jobs.cancel,
-        )
-        self.snapshots.installed = self._on_installed
-        self.log_holds = LogHolds(raft=self.raft, store=store, clock=clock)
-        self.raft.on_need_snapshot = lambda peer, index: self.snapshots.need(NodeId(peer), index)
         self.contacts = Contacts(
             node=self.node,
             config=config,
@@ -188,6 +179,16 @@ class Member:
             clock=clock,
             peers=self.peers,
         )
+        self.snapshots = SnapshotFetch(
+            raft=self.raft,
+            store=store,
+            sources=self.contacts.connected_members,
+            start_job=self.jobs.start,
+            cancel_job=self.jobs.cancel,
+        )
+        self.snapshots.installed = self._on_installed
+        self.log_holds = LogHolds(raft=self.raft, store=store, clock=clock)
+        self.raft.on_need_snapshot = lambda peer, index: self.snapshots.need(NodeId(peer), index)
         self.raft.may_elect = self.contacts.may_elect
         self.changes = Changes(clock=clock)
         self.driver = MemberDriver(
@@ -408,6 +409,10 @@ class Member:
     def has_gateway(self) -> bool:
         """Whether gateway 0, which works on jobs, is there."""
         return self._link.first_gateway() is not None
+
+    def gateway_processes(self) -> set[int]:
+        """Process ids of the gateways that are connected."""
+        return {connection.pid for connection in self._link.connections if connection.pid}
 
     def _are_counted(self, blobs: Sequence[BlobId]) -> bool:
         if not blobs:

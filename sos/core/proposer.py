@@ -14,7 +14,13 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from sos.catalog.answers import Rejection, Result
-from sos.catalog.codec import command_level, decode_result, encode_command, encode_entry
+from sos.catalog.codec import (
+    command_level,
+    command_weight,
+    decode_result,
+    encode_command,
+    encode_entry,
+)
 from sos.catalog.commands import Command, Operation
 from sos.catalog.model import NodeId, RequestId
 from sos.clock import Clock
@@ -22,7 +28,7 @@ from sos.core.messages import encode_answers, encode_proposals
 from sos.errors import OutcomeUnknown
 from sos.levels import FIRST
 from sos.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
-from sos.link.protocol import Answer, answer_of
+from sos.link.protocol import Answer, answer_of, answers_by_frame
 from sos.link.waiting import Operations
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 
@@ -138,7 +144,7 @@ class Proposer:
                         request_id=RequestId(request_id), first_index=first_index, command=command
                     )
                 )
-                size += len(command)
+                size += command_weight(command)
             self._in_flight += 1
             self.entries_count += 1
             self.operations_count += len(batch)
@@ -256,9 +262,9 @@ class RemoteOrigin:
 
     def _flush(self) -> None:
         answers, self._answers = self._answers, []
-        for start in range(0, len(answers), 1000):
+        for rows in answers_by_frame(answers):
             # A lost message is an unknown outcome over there, and the same request id comes again.
-            self._raft.send_app(self._peer, encode_answers(answers[start : start + 1000]))
+            self._raft.send_app(self._peer, encode_answers(rows))
 
 
 class OwnProposals:

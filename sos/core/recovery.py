@@ -135,6 +135,8 @@ def recover(
             made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
             _carry_out(disk, path, directory, survey, made, clock)
+        elif is_sure:
+            quarantine.remove_note(disk, path)  # the last step of a command that was cut short
         return survey, made
     finally:
         lock.close()
@@ -146,7 +148,11 @@ def _carry_out(
     """Until the end of it no start uses a directory that is repaired: the note of its damage says so."""
     salvage, survivors = survey.salvage, made.survivors
     if salvage is not None and salvage.use is not Use.ALL:
-        note = Note(incarnation=directory.identity.incarnation, why=salvage.damage)
+        note = Note(
+            incarnation=directory.identity.incarnation,
+            why=salvage.damage,
+            until_epoch=survivors.epoch,
+        )
         quarantine.leave_note(disk, path, note)
         repair(disk, directory, salvage, clock)
     forget_starts(disk, path)  # the first election needs all of them, so the longest log wins
@@ -232,7 +238,7 @@ def _own_directory(
 def _look(disk: Disk, path: str, directory: DataDirectory, damage: str | None) -> Survey:
     """What the directory knows; of a damaged one, what is left of it. Raises: StartRefused."""
     note = quarantine.read_note(disk, path)
-    if note is not None and note.incarnation == directory.identity.incarnation:
+    if note is not None and note.is_about(directory.identity):
         return _survey(disk, directory, examine(disk, directory, note.why, is_noted=True))
     if damage is not None:
         return _survey(disk, directory, examine(disk, directory, damage))

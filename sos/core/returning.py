@@ -117,7 +117,7 @@ def without_advice(why: str) -> str:
 
 def _why_noted(disk: Disk, path: str, identity: Identity) -> str | None:
     note = quarantine.read_note(disk, path)
-    return note.why if note is not None and note.incarnation == identity.incarnation else None
+    return note.why if note is not None and note.is_about(identity) else None
 
 
 def note_damage(
@@ -182,8 +182,10 @@ def rejoin_empty(
         check_name(name)
         if identity is None:
             _check_owner(name, any_mark(disk, path), listed or frozenset(), path)
-        if identity is not None and _is_clean(disk, path, identity):
-            return f"{identity.node} is empty already: start it"
+        else:
+            DataDirectory(disk, path, identity).finish_renewal()
+            if _is_clean(disk, path, identity):
+                return f"{identity.node} is empty already: start it"
         if not _has_company(path, disk, identity):
             raise StartRefused(
                 f"{path} is the only member of its cluster: nobody could give it back what it would put aside; if "

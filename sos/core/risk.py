@@ -13,6 +13,9 @@ from sos.catalog.model import NodeId
 from sos.clock import Clock
 
 _AGAIN_S_MIN: Final = 2.0
+_UNNEEDED_S_MAX: Final = (
+    10.0  # nobody counted for so long: what was found before is of another time
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +61,7 @@ class Risks:
         self._clock = clock
         self._start_job = start_job
         self._is_counting = False
-        self._again_at = 0.0
+        self._again_at = self._needed_at = 0.0
         self._counted: tuple[object, Risk, Beyond | None] | None = None  # in which situation, what
         self.shown = Risk(None, None)
         self.beyond: Beyond | None = None  # None: not known yet
@@ -99,9 +102,10 @@ class Risks:
         self.shown, self.beyond = known, beyond
 
     def _count(self, situation: dict[str, Any]) -> None:
-        if self._counted is not None and self._counted[0] != situation:
-            self._counted, self._again_at = None, 0.0
         started = self._clock.monotonic()
+        is_old, self._needed_at = started - self._needed_at > _UNNEEDED_S_MAX, started
+        if self._counted is not None and (is_old or self._counted[0] != situation):
+            self._counted, self._again_at = None, 0.0
         if self._is_counting or started < self._again_at:
             return
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -78,8 +79,16 @@ class SnapshotFetch:
     """At most one fetch at a time, begun when Raft says that its log no longer reaches back far enough."""
 
     def __init__(
-        self, *, raft: RaftNode, store: CatalogStore, start_job: FetchJob, cancel_job: CancelJob
+        self,
+        *,
+        raft: RaftNode,
+        store: CatalogStore,
+        sources: Callable[[], Sequence[NodeId]],
+        start_job: FetchJob,
+        cancel_job: CancelJob,
     ) -> None:
+        """``sources``: members that are connected."""
+        self._sources = sources
         self._raft = raft
         self._store = store
         self._start_job = start_job
@@ -88,7 +97,10 @@ class SnapshotFetch:
         self._task: asyncio.Task[None] | None = None
         self._point: asyncio.Future[SnapshotPoint | None] | None = None
         self._fetches = 0
-        self._peer: NodeId | None = None  # of the fetch that runs
+        self._failures: Counter[NodeId] = (
+            Counter()
+        )  # by who led; a fetch counts as one until it was of use
+        self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
         self._job_id: int | None = None
         self.installed: Callable[[], None] = lambda: None  # told after an installation
 
@@ -96,13 +108,20 @@ class SnapshotFetch:
     def is_running(self) -> bool:
         return self._task is not None
 
-    def need(self, peer: NodeId, index: int) -> None:
-        """Called by Raft: ``peer`` leads, and no longer has what this node lacks."""
-        if self._peer not in (None, peer) and self._job_id is not None:
-            self._cancel_job(self._job_id)  # it led before; paused, it would be waited for
+    def need(self, leader: NodeId, index: int) -> None:
+        """Called by Raft: ``leader`` no longer has what this node lacks.
+
+        It is asked first. After a failure the others take turns with it: its catalog may have rotted, or its disk be full.
+        """
+        sources = [leader, *(node for node in self._sources() if node != leader)]
+        if self._running is not None and self._job_id is not None:
+            led, source = self._running
+            if led != leader or source not in sources:
+                self._cancel_job(self._job_id)  # paused, it would be waited for
         if self._task is None:
-            log.info("core.snapshot.needed", peer=peer, index=index)
-            self._task = self._loop.create_task(self._run(peer))
+            source = sources[self._failures[leader] % len(sources)]
+            log.info("core.snapshot.needed", peer=source, index=index)
+            self._task = self._loop.create_task(self._run(leader, source))
             self._task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
@@ -110,27 +129,35 @@ class SnapshotFetch:
         if not task.cancelled():
             task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
 
-    async def _run(self, peer: NodeId) -> None:
+    async def _run(self, leader: NodeId, source: NodeId) -> None:
         self._fetches += 1
-        self._peer = peer
-        holding = self._loop.create_task(self._hold_log(peer, self._fetches))
+        self._running = (leader, source)
+        # One has the entries at the boundary of the copy, the other those behind it.
+        holders = sorted({source, leader})
+        holding = self._loop.create_task(self._hold_log(holders, self._fetches))
         is_installed = False
         try:
-            is_installed = await self._fetch_and_install(peer)
+            is_installed = await self._fetch_and_install(leader, source)
         finally:
-            self._peer = None
+            self._running = None
             holding.cancel()
             if not is_installed:
-                self._raft.send_app(peer, encode_hold_log(0))
-        if not is_installed:
+                self._tell_hold(holders, 0)
+        if is_installed:
+            self._failures.clear()
+        else:
             await asyncio.sleep(_RETRY_S)  # Raft asks again
 
-    async def _hold_log(self, peer: NodeId, fetch: int) -> None:
+    async def _hold_log(self, holders: Sequence[NodeId], fetch: int) -> None:
         while True:
-            self._raft.send_app(peer, encode_hold_log(fetch))
+            self._tell_hold(holders, fetch)
             await asyncio.sleep(RENEW_S)
 
-    async def _fetch_and_install(self, peer: NodeId) -> bool:
+    def _tell_hold(self, holders: Sequence[NodeId], fetch: int) -> None:
+        for node in holders:
+            self._raft.send_app(node, encode_hold_log(fetch))
+
+    async def _fetch_and_install(self, leader: NodeId, peer: NodeId) -> bool:
         done: asyncio.Future[tuple[bool, dict[str, Any]]] = self._loop.create_future()
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
@@ -140,6 +167,7 @@ class SnapshotFetch:
         self._job_id = self._start_job("fetch_snapshot", {"peer": peer}, ended)
         if self._job_id is None:
             return False  # no gateway yet
+        self._failures[leader] += 1
         is_done, values = await done
         self._job_id = None
         if not is_done:

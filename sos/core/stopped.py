@@ -1,7 +1,8 @@
-"""Ends gateways that were stopped in the middle of a read (faults.md, scenario 93).
+"""Ends gateways that stay stopped (faults.md, scenario 93).
 
 LMDB reuses no page that a reader may still look at. A process that is stopped (SIGSTOP, a debugger, a full terminal) and
-holds a view would so make the catalog grow with every write until the disk is full. Killed, it is replaced by the supervisor.
+holds a view would so make the catalog grow with every write until the disk is full; one that holds none would
+hold up the jobs of its node, and all that the core sends it. Killed, it is replaced by the supervisor.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _STOPPED: Final = "T"
 
 
 class StoppedReaders:
-    """Called once a second with the processes that hold a view."""
+    """Called once a second with the processes that hold a view, or a link to the core."""
 
     def __init__(self, parent: int, looks_max: int) -> None:
         """``parent``: the node's supervisor. The reader table may hold a number that a stranger has by now.

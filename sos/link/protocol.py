@@ -6,7 +6,7 @@ Pure. Both ends are ours, of one version: a frame that does not parse closes the
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import field
 from enum import IntEnum
 from typing import Any, Final
@@ -14,11 +14,14 @@ from typing import Any, Final
 from sos.catalog.model import BlobId, NodeId
 from sos.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.packing import PackingError, pack, unpack
+from sos.runs import runs
 from sos.values import value
 
 _LENGTH: Final = struct.Struct(">I")
 REQUEST_ID_BYTES: Final = 16
 VERSION: Final = 1
+_ANSWERS_MAX: Final = 1000
+_ANSWERS_BYTES: Final = LINK_FRAME_BYTES_MAX // 4
 _NO_NODE: Final = NodeId("")
 
 
@@ -174,6 +177,14 @@ def _checked_length(data: bytes | bytearray, position: int) -> int:
     if length > LINK_FRAME_BYTES_MAX:
         raise ProtocolError(f"a frame announces {length} bytes")
     return length
+
+
+def answers_by_frame(
+    answers: list[tuple[bytes, int, bytes]],
+) -> Iterator[list[tuple[bytes, int, bytes]]]:
+    """(request id, answer, result) in runs that fit into one frame: the result of a DeleteObjects may have 11 KB."""
+    least_bytes = _ANSWERS_BYTES // _ANSWERS_MAX + 1
+    return runs(answers, lambda row: max(len(row[2]), least_bytes), _ANSWERS_BYTES)
 
 
 def check_operations(rows: object) -> list[tuple[bytes, int, bytes]]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from typing import Any, Protocol, cast
+import struct
+from typing import Any, Final, Protocol, cast
 
 from sos.catalog.model import BlobId
 from sos.link.path import Address
@@ -17,11 +18,14 @@ from sos.link.protocol import (
     Kind,
     NodeState,
     ProtocolError,
+    answers_by_frame,
     check_blob_ids,
     check_operations,
     encode_frame,
     encode_state,
 )
+
+_CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
 
 
 class LinkHandler(Protocol):
@@ -65,6 +69,7 @@ class Connection(asyncio.Protocol):
 
     def __init__(self, server: LinkServer, handler: LinkHandler) -> None:
         self.gateway = -1  # until its hello
+        self.pid = 0  # of its process, where the system tells
         self.takes_jobs = False
         self.is_serving = False
         self._server = server
@@ -82,9 +87,7 @@ class Connection(asyncio.Protocol):
 
     def _flush(self) -> None:
         answers, self._answers = self._answers, []
-        # 1,000 answers of a DeleteObjects have a few KiB each: far below the frame's cap.
-        for start in range(0, len(answers), 1000):
-            rows = answers[start : start + 1000]
+        for rows in answers_by_frame(answers):
             self.send(encode_frame(Kind.RESULTS, self._server.applied_index, rows))
 
     def pass_barrier(self, round_number: int, barrier: Barrier) -> None:
@@ -113,6 +116,10 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast(asyncio.Transport, transport)  # uvloop's is none of its subclasses
         self._transport = transport
+        raw = transport.get_extra_info("socket")
+        if raw is not None:
+            told = raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+            self.pid, _, _ = _CREDENTIALS.unpack(told)
 
     def data_received(self, data: bytes) -> None:
         try:

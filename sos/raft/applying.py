@@ -8,14 +8,21 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 from sos.clock import Clock
 from sos.errors import EXIT_BUG, FatalStop
 from sos.levels import UNKNOWN, check_level
+from sos.limits import KIB
 from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
 from sos.raft.engine import COMMAND, NO_OP, SosRaft
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
+from sos.runs import runs
+
+# Bytes do not tell how long entries take, and the heartbeats wait meanwhile.
+_TURN_S: Final = 0.05
+_RUN_BYTES: Final = 16 * KIB  # between two looks at the clock
 
 
 class Applying:
@@ -114,6 +121,14 @@ class Applying:
         settings = self._settings
         count = min(commit_index + 1 - first, settings.apply_entries_max)
         entries = self._log.read_entries(first, count, settings.apply_bytes_max)
+        ends_s = self._clock.monotonic() + _TURN_S
+        for run in runs(entries, lambda entry: len(entry[0]), _RUN_BYTES):
+            self._apply(run)
+            if self._clock.monotonic() >= ends_s:
+                break
+        return run[-1][1]
+
+    def _apply(self, entries: list[Entry]) -> None:
         log_entries = [_log_entry(entry) for entry in entries]
         results = self._machine.apply(log_entries, hold=True)
         for entry in log_entries:
@@ -122,7 +137,6 @@ class Applying:
         if len(results) != len(entries):
             raise FatalStop("the state machine lost count of its entries", exit_code=EXIT_BUG)
         self._proposals.answer(entries, results)
-        return entries[-1][1]
 
     def _is_due(self, count: int) -> bool:
         """Whether ``count`` entries that are not applied yet are to be committed now.

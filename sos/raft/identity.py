@@ -246,6 +246,13 @@ class DataDirectory:
         expected = self._mark()
         return tuple(name for name in PARTS if self._read_mark(name) != expected)
 
+    def finish_renewal(self) -> None:
+        """Go on with a ``renew`` that was cut short, if there is one. Raises: StartRefused (no space), FatalStop."""
+        formation = self._identity.formation
+        is_renewed = isinstance(formation, Empty) and formation.returned is not None
+        if is_renewed and PARTS[-1] in self.wiped_parts():  # it ends with that one
+            self._complete_parts()
+
     def write_moved(self) -> None:
         """A person says that nothing newer than this directory ever ran: it is no copy, and not left behind."""
         self._write(replace(self._identity, left_behind=0, knows_more=False))

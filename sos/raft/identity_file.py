@@ -117,6 +117,7 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         document["version"] = _VERSION_LEFT_BEHIND
         document["left_behind"] = identity.left_behind
     if identity.knows_more:
+        document["version"] = _VERSION_LEFT_BEHIND
         document["knows_more"] = 1
     if identity.repaired:
         document["repaired"] = identity.repaired

@@ -367,6 +367,10 @@ class RaftNode:
         is reset. Proposals at or below its index become unknown. Raises: FatalStop.
         """
         decision = decide_install(self._log, self._core.commit_index(), point)
+        if decision is InstallDecision.INSTALL and not self._has_entry_room():
+            return (
+                InstallDecision.IGNORE
+            )  # the journal begins a segment, and there is no way back by then
         if decision is InstallDecision.RAISE_COMMIT:
             self._following.told_commit(point.index)
         elif decision is InstallDecision.INSTALL:

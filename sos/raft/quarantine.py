@@ -16,6 +16,7 @@ from typing import Final
 from sos.disk import Disk
 from sos.errors import DAMAGE_NOTE_NAME
 from sos.levels import check_version
+from sos.raft.identity_file import Identity
 from sos.raft.small_files import (
     decode_document,
     encode_document,
@@ -35,10 +36,19 @@ _MOMENT: Final = "%Y%m%dT%H%M%SZ"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Note:
-    """Damage of ``incarnation``; a note about another one was acted upon before."""
+    """Damage of ``incarnation``; a note about another one was acted upon before.
+
+    ``until_epoch``: `sos recover` has mended the damage once the identity is in this epoch; 0: nobody is mending it.
+    """
 
     incarnation: str
     why: str
+    until_epoch: int = 0
+
+    def is_about(self, identity: Identity) -> bool:
+        """Whether the directory of ``identity`` has this damage still."""
+        is_mended = 0 < self.until_epoch <= identity.epoch
+        return self.incarnation == identity.incarnation and not is_mended
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +63,8 @@ class PutAside:
 def leave_note(disk: Disk, path: str, note: Note) -> None:
     """Durable when it returns. Raises: OSError, FatalStop."""
     document = {"version": _VERSION, "incarnation": note.incarnation, "why": note.why}
+    if note.until_epoch:
+        document["until_epoch"] = note.until_epoch
     write_file(disk, path, DAMAGE_NOTE_NAME, encode_document(document))
 
 
@@ -63,7 +75,11 @@ def read_note(disk: Disk, path: str) -> Note | None:
     if document is None:
         return None
     check_version(f"{path}/{DAMAGE_NOTE_NAME}", document["version"], _VERSION)
-    return Note(incarnation=str(document["incarnation"]), why=str(document["why"]))
+    return Note(
+        incarnation=str(document["incarnation"]),
+        why=str(document["why"]),
+        until_epoch=int(document.get("until_epoch", 0)),
+    )
 
 
 def remove_note(disk: Disk, path: str) -> None:

@@ -59,7 +59,8 @@ def must_finish_install(
         return False
     if log.last_index < log.first_index:
         return False  # no install leaves it empty: it was lost, and its votes with it
-    return not holds(log, point.index, point.term)
+    # No install begins before the log does: such a catalog was put back.
+    return point.index >= log.first_index and not holds(log, point.index, point.term)
 
 
 def check_attached(log: LogView, applied: tuple[int, int]) -> None:
@@ -75,7 +76,7 @@ def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool
     """Whether a start on these two passes ``check_attached``. ``is_as_installed``: the catalog is a copy, and applied nothing."""
     if log.last_index < log.first_index:
         return applied[0] <= 1  # the start writes the first entry
-    return is_as_installed or holds(log, *applied)
+    return (is_as_installed and applied[0] >= log.first_index) or holds(log, *applied)
 
 
 def misfit_words(log: LogView, applied: tuple[int, int]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
@@ -150,6 +151,7 @@ class CatalogAccess:
         self._courtesy = courtesy
         self.lookups = Lookups()
         self._reader = reader
+        self._generation = 0  # the newest that the core told of
         self._shared: _SharedView | None = None
         self._guarded: set[str] = set()  # buckets that say who may do what, as far as was seen
 
@@ -282,6 +284,13 @@ class CatalogAccess:
                 return query(view)
         except ViewBehind as error:
             raise Unavailable("the catalog is being replaced") from error
+
+    def follow_generation(self, state: NodeState) -> None:
+        """Call it with each new state: a gateway that nobody asks would keep the disk space of a replaced catalog."""
+        if state.generation > self._generation:
+            self._generation = state.generation
+            with suppress(Unavailable):  # the next read tries again
+                self.peek(_nothing)
 
     def is_named(self, blob: BlobId) -> bool:
         """Whether the view as it is now names ``blob``; then no copy here may be dropped (protocols.md 4.5).

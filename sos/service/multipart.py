@@ -15,7 +15,8 @@ from sos.catalog.model import Stored
 from sos.catalog.rules.conditions import source_allows, without_future
 from sos.catalog.rules.current import lifecycle
 from sos.catalog.rules.upload import whole_algorithm
-from sos.limits import OBJECT_BYTES_MAX
+from sos.errors import Corruption
+from sos.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.service.reading import SOURCE_REJECTIONS, marker_refusal
 
 if TYPE_CHECKING:
@@ -81,6 +82,7 @@ class UploadService:
 
     async def create(self, request: CreateUploadRequest) -> Result:
         """``UploadCreated``, or the rejection."""
+        self._bodies.check_room()
         target = request.target
         return await self._access.propose(
             CreateUpload(
@@ -147,9 +149,21 @@ class UploadService:
         The bytes are those of one version: a part is not visible, so it makes no difference when it is written.
         """
         self._bodies.check_room()
-        found = await self._objects.find(request.source, with_body=True)
-        if isinstance(found, Rejection):
-            return SOURCE_REJECTIONS.get(found, found)
+        started = self._clock.monotonic()
+        while self._clock.monotonic() - started < COMMIT_S_MAX:
+            found = await self._objects.find(request.source, with_body=True)
+            if isinstance(found, Rejection):
+                return SOURCE_REJECTIONS.get(found, found)
+            try:
+                return await self._copy_part(request, upload, found)
+            except Corruption:
+                if not await self._objects.was_replaced(request.source, found):
+                    raise
+        return Rejection.SOURCE_CHANGED
+
+    async def _copy_part(
+        self, request: PartCopyRequest, upload: UploadRecord, found: Found
+    ) -> Result | Found:
         if found.record.is_marker:
             return marker_refusal(request.source)
         condition = without_future(request.source_condition, self._clock.wall_ms())

@@ -138,6 +138,8 @@ class ObjectService(ObjectReader):
 
     async def put_tags(self, target: Target, tags: tuple[tuple[str, str], ...]) -> Result:
         """Replace the tags of the version that the target names; ``Stored``, or the rejection."""
+        if tags:
+            self._bodies.check_room()
         return await self._access.propose(
             PutObjectTags(
                 access_key=target.access_key,
@@ -255,7 +257,12 @@ class ObjectService(ObjectReader):
                 return SOURCE_REJECTIONS.get(found, found)
             if found.record.is_marker:
                 return marker_refusal(request.source)
-            result = await self._copy_bytes(request, found)
+            try:
+                result = await self._copy_bytes(request, found)
+            except Corruption:
+                if not await self.was_replaced(request.source, found):
+                    raise
+                continue
             if result is not Rejection.SOURCE_CHANGED:
                 return result
         return Rejection.SOURCE_CHANGED

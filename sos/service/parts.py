@@ -105,37 +105,37 @@ class PartsStream:
         self._open_one = open_one
         self._pinning = pinning
         self._at = 0  # the segment that is read
+        self._position = 0  # in it, at which it is opened
         self._current: SourceStream | None = None
 
-    async def begin(self, position: int = 0) -> None:
-        """Open the segment that holds ``position``: its first block is verified when this returns."""
-        await self._close_current()
-        self._at = 0
-        for segment in self._segments:
-            size_bytes = segment.stop - segment.start
-            if position < size_bytes:
-                self._current = await self._open_one(segment, position)
-                return
-            position -= size_bytes
-            self._at += 1
+    async def begin(self) -> None:
+        """Open the segment that is read next: its first block is verified when this returns."""
+        if self._current is None and self._at < len(self._segments):
+            self._current = await self._open_one(self._segments[self._at], self._position)
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> memoryview:
         """Raises: Unavailable, Corruption, when no holder can go on."""
+        await self.begin()
         while self._current is not None:
             async for view in self._current.chunks:
                 return view
             await self._close_current()
-            self._at += 1
-            if self._at < len(self._segments):
-                self._current = await self._open_one(self._segments[self._at], 0)
+            self._at, self._position = self._at + 1, 0
+            await self.begin()
         raise StopAsyncIteration
 
     async def restart(self, position: int) -> None:
         """Let go of what is in memory; the next piece begins ``position`` bytes into the range."""
-        await self.begin(position)
+        await self._close_current()
+        self._at, self._position = 0, position
+        for segment in self._segments:
+            if self._position < segment.stop - segment.start:
+                return
+            self._at += 1
+            self._position -= segment.stop - segment.start
 
     async def aclose(self) -> None:
         self._pinning.stop()

@@ -156,6 +156,11 @@ class ObjectReader:
             stop=stop,
         )
 
+    async def was_replaced(self, target: Target, found: Found) -> bool:
+        """After a Corruption from ``open``: whether those bytes were only let go, for ``target`` names others by now, or none."""
+        now = await self.find(target, with_body=False)
+        return isinstance(now, Rejection) or now.record.commit_index != found.record.commit_index
+
     async def _open_parts(self, manifest: UploadId, start: int, stop: int) -> PartsStream:
         segments = await self._find_segments(manifest, start, stop)
         if segments is None:
@@ -163,6 +168,10 @@ class ObjectReader:
         pinning = self._reader.pin(copies_of(segments, self._members.of))
         stream = PartsStream(segments, self._open_segment, pinning)
         try:
+            for segment in segments[1:]:
+                # Known to be lost: unless bad copies have it, no answer begins.
+                if segment.blob is not None and not segment.holders:
+                    await (await self._open_segment(segment, 0)).close()
             await stream.begin()
         except BaseException:
             await stream.aclose()

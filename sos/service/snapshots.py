@@ -16,12 +16,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.blob.peer_errors import NotHere
+from sos.blob.threads import to_its_end
 from sos.blob.wire import Status
-from sos.catalog.environment import LmdbError
+from sos.catalog.environment import INCOMING, LmdbError
 from sos.catalog.model import NodeId
 from sos.checksum import crc64nvme
 from sos.child import child_command
 from sos.disk import write_all
+from sos.disk_sizes import free_bytes
 from sos.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
@@ -42,14 +44,14 @@ if TYPE_CHECKING:
     from sos.service.members import MemberAddresses
 
 ROUTE: Final = "/snapshot/"
-SERVED: Final = "outgoing"  # directories below DATA/catalog
-FETCHED: Final = "incoming"
+SERVED: Final = "outgoing"  # below DATA/catalog
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
 _COPY_S_MAX: Final = 600.0  # a copy of 100 GiB at 200 MiB/s
 _VERIFY_S_MAX: Final = 3600.0
 _ATTEMPTS_MAX: Final = 8
 _PAUSE_S: Final = 0.5
+_GIVEN_UP_S: Final = 60.0  # a copy that was not read for so long goes when another one is wanted
 _SIZE_KEPT_S: Final = 300.0  # of a copy that found no room; deletes may have made it smaller since
 
 
@@ -98,7 +100,7 @@ class SnapshotServer:
 
     async def remove_unread(self) -> None:
         """Now and then: the room of copies that nobody asked for again."""
-        await asyncio.to_thread(self._remove_old)
+        await asyncio.to_thread(self._remove_old, SNAPSHOT_KEPT_S)
 
     async def _get(self, exchange: PeerExchange) -> None:
         token = exchange.path.removeprefix(ROUTE)
@@ -164,18 +166,19 @@ class SnapshotServer:
 
     def _make_room(self, member: NodeId) -> None:
         """Remove copies that nobody reads any more. Raises: Unavailable when too many are left."""
-        self._remove_old()
-        for path in self._directory.glob(f"{member}.*"):
+        self._remove_old(_GIVEN_UP_S)
+        name, _, _ = member.partition("@")  # it may have been wiped in its last fetch
+        for path in self._directory.glob(f"{name}@*"):
             _unlink(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:
             raise Unavailable("too many copies of the catalog are being served")
 
-    def _remove_old(self) -> None:
+    def _remove_old(self, unread_s: float) -> None:
         # File times are wall times: at worst a copy is made twice.
         now_s = self._clock.wall_ms() / 1000
         for path in self._directory.iterdir():
             with suppress(FileNotFoundError):
-                if now_s - path.stat().st_mtime > SNAPSHOT_KEPT_S:
+                if now_s - path.stat().st_mtime > unread_s:
                     path.unlink()
 
 
@@ -196,7 +199,7 @@ class SnapshotFetcher:
         """``floor_bytes``, ``on_fatal``: as above. ``verify``: reads the whole copy, as ``verify_in_child`` does. Raises: Unavailable."""
         self._floor_bytes = floor_bytes
         self._verify = verify
-        self._directory = directory / FETCHED
+        self._directory = directory / INCOMING
         self._members = members
         self._peers = peers
         self._ids = ids
@@ -218,7 +221,7 @@ class SnapshotFetcher:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             await self._copy(found[0], token, descriptor)
-            await asyncio.to_thread(os.fsync, descriptor)
+            await to_its_end(asyncio.to_thread(os.fsync, descriptor))
             await self._verify(path)
         except BaseException as error:
             _stop_for_disk(error, path, self._on_fatal)
@@ -239,7 +242,9 @@ class SnapshotFetcher:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
                     async for piece, _ in answer.body():
-                        await asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
+                        await to_its_end(
+                            asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
+                        )
                         offset += len(piece)
                         hit("resync.catalog.half")
             except NotHere as error:
@@ -297,8 +302,7 @@ def _check_space(directory: Path, needed_bytes: int) -> None:
 
     Not more than that: a member without a catalog heals nobody's disk, and waits for this one. Raises: Unavailable.
     """
-    space = os.statvfs(directory)
-    if space.f_bavail * space.f_frsize < needed_bytes:
+    if free_bytes(directory) < needed_bytes:
         raise _NoRoom("the disk has no room for a copy of the catalog")
 
 

@@ -86,6 +86,8 @@ class Upkeep:
                 log.warning("upkeep.paused", why=str(error))
             except OSError as error:  # garbage stays; what is named is not touched here
                 log.error("upkeep.failed", why=str(error))
+            except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, deletes must still free space
+                log.error("upkeep.failed", exc_info=True)
 
     async def unlink_forgotten(self) -> None:
         """Unlink what this node saw forgotten at least ``unlink_delay_s`` ago: readers on their way are done by then."""

@@ -187,7 +187,7 @@ class _Verification:
                 "identity", "identity", "has writes that a majority forgot: no start uses it"
             )
         note = quarantine.read_note(disk, str(self._path))
-        if note is not None and note.incarnation == identity.incarnation:
+        if note is not None and note.is_about(identity):
             what = f"comes back as an empty member once the others run without it: {note.why}"
             self._note("identity", DAMAGE_NOTE_NAME, what)
         for aside in quarantine.list_aside(disk, str(self._path)):

@@ -6,17 +6,23 @@ import os
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from sos.clock import ManualIds
+from sos import failpoints
+from sos.catalog.codec import encode_formation
+from sos.clock import ManualIds, SystemClock, SystemIds
+from sos.core.returning import rejoin_empty
 from sos.disk import SystemDisk
+from sos.errors import FatalStop
 from sos.failpoints import NAMES
 from sos.raft import quarantine
 from sos.raft.identity import DataDirectory
 from sos.raft.quarantine import Note
 from tests.faults.points import armed
+from tests.unit.catalog_samples import formation
 
 # What a core does first, up to a directory that it may use.
 STARTER = """
@@ -87,3 +93,35 @@ def test_it_comes_back_once_whatever_was_killed(tmp_path: Path, point: str) -> N
     assert (Path(aside.path) / "journal" / "vote").read_bytes() == b"old"
     assert (Path(aside.path) / "catalog" / "current").read_bytes() == b"old"
     assert not (path / "damaged").exists()
+
+
+@pytest.mark.parametrize("point", ["wipe.after_identity", "wipe.after_part"])
+def test_rejoin_that_was_cut_short_is_repeated(tmp_path: Path, point: str) -> None:
+    """P16: the blobs stay where a member gives them back from, and the only copy stays marked as that."""
+    disk, path = SystemDisk(), str(tmp_path)
+    old = DataDirectory.create(disk, path, name="n1", ids=ManualIds())
+    old.write_formed(cluster_id=b"c" * 16, record=encode_formation(formation()))
+    old.write_knows_more()
+    (tmp_path / "blobs" / "blob").write_bytes(b"old")
+    rejoin = partial(
+        rejoin_empty,
+        disk,
+        path,
+        ids=SystemIds(),
+        clock=SystemClock(),
+        listed=None,
+        is_served=lambda _: True,
+        is_forced=True,
+    )
+    failpoints.arm(f"{point}=eio", test_mode=True)
+    try:
+        with pytest.raises((OSError, FatalStop)):
+            rejoin()
+    finally:
+        failpoints.arm(None, test_mode=True)
+
+    rejoin()
+
+    assert (tmp_path / "blobs" / "blob").read_bytes() == b"old"
+    (aside,) = quarantine.list_aside(disk, path)
+    assert aside.why.startswith(quarantine.ONLY_COPY)

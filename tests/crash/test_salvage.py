@@ -29,7 +29,8 @@ from sos.limits import MIB
 from sos.raft import quarantine
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import NO_OP
-from sos.raft.identity import DataDirectory
+from sos.raft.epochs import count_of
+from sos.raft.identity import DataDirectory, read_identity
 from sos.raft.journal import open_journal
 from sos.raft.quarantine import Note
 from sos.raft.snapshot import SnapshotPoint, check_attached
@@ -191,11 +192,18 @@ def test_what_is_left_is_used(
     _check_starts(tmp_path, applied)
 
 
+def _epoch(path: Path) -> int:
+    found = read_identity(SystemDisk(), str(path))
+    assert found is not None
+    return count_of(found.identity.epoch)
+
+
 @pytest.mark.parametrize("damage", [_damage_catalog, _damage_journal, _damage_identity])
 def test_a_command_that_was_cut_short_is_repeated(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
-    """P16: wherever it ends, no start uses the directory before the command has ended once."""
+    """P16: wherever it ends, no start uses the directory before the command has ended once; it ends in one epoch."""
+    epochs = set()
     for at in itertools.count():
         path = tmp_path / str(at)
         path.mkdir()
@@ -208,7 +216,9 @@ def test_a_command_that_was_cut_short_is_repeated(
             assert note is not None or not (path / "quarantine").exists()
             _recover(path)
             _check_starts(path, 1 if damage is _damage_catalog else APPLIED)
+            epochs.add(_epoch(path))
         else:
+            assert epochs == {_epoch(path)}
             assert at > (1 if damage is _damage_identity else 8)
             return
 

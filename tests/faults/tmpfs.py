@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,4 +26,11 @@ def small_disk(directory: Path, size_bytes: int) -> Iterator[None]:
         subprocess.run(["umount", "--lazy", str(directory)], check=True, capture_output=True)
 
 
-__all__ = ["fill", "free", "small_disk"]
+def leave_inodes(directory: Path, count: int) -> None:
+    """Only ``count`` more files fit into the tmpfs at ``directory``. Raises: CalledProcessError."""
+    space = os.statvfs(directory)
+    options = f"remount,nr_inodes={space.f_files - space.f_ffree + count}"
+    subprocess.run(["mount", "-o", options, str(directory)], check=True, capture_output=True)
+
+
+__all__ = ["fill", "free", "leave_inodes", "small_disk"]

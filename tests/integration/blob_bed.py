@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from sos.blob.layout import TEMPORARY
 from sos.blob.peer import PeerServer
 from sos.blob.peer_client import PeerClient
 from sos.blob.replicas import BlobWriter
+from sos.blob.room import UploadRoom
 from sos.blob.upload import WrittenBlob
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import FatalStop
@@ -66,13 +68,7 @@ class Node:
             admit=self.refused.get,
         )
         self.peers = PeerClient(self.identity)
-        self.writer = BlobWriter(
-            self.files,
-            self.peers,
-            self_id=self.id,
-            is_named=self.named.__contains__,
-            on_late_holder=lambda blob, node: self.late.append((blob, node)),
-        )
+        self.writer = self.new_writer()
         self.members: list[PeerAddress] = []
         self.reader = BlobReader(
             self.files,
@@ -84,6 +80,16 @@ class Node:
         self._listener = listener()
         self.address = PeerAddress(
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
+        )
+
+    def new_writer(self, *, room: UploadRoom | None = None) -> BlobWriter:
+        return BlobWriter(
+            self.files,
+            self.peers,
+            self_id=self.id,
+            is_named=self.named.__contains__,
+            on_late_holder=lambda blob, node: self.late.append((blob, node)),
+            room=room,
         )
 
     async def start(self) -> None:
@@ -176,3 +182,56 @@ async def nodes(path: Path, count: int) -> AsyncIterator[list[Node]]:
     finally:
         for node in made:
             await node.close()
+
+
+def blob(number: int) -> BlobId:
+    return BlobId(number.to_bytes(8, "big") + number.to_bytes(8, "little"))
+
+
+def body(size: int) -> bytes:
+    unit = b"".join(i.to_bytes(8, "big") for i in range(4099))
+    return (unit * (size // len(unit) + 1))[:size]
+
+
+def run(path: Path, count: int, test: Callable[[list[Node]], Awaitable[None]]) -> None:
+    async def main() -> None:
+        async with asyncio.timeout(60), nodes(path, count) as made:
+            await test(made)
+
+    asyncio.run(main())
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    """Wait on a condition that another task makes true."""
+    async with asyncio.timeout(20):
+        while not condition():  # noqa: ASYNC110 - the condition has no event
+            await asyncio.sleep(0.005)
+
+
+class DeafPeer:
+    """A member that takes a connection and a PUT, and then reads nothing: a paused process."""
+
+    def __init__(self, real: Node) -> None:
+        self._real = real
+        self._writers: list[asyncio.StreamWriter] = []
+        self.address = real.address
+
+    async def start(self) -> None:
+        host, port = self._real.address.address.split(":")
+
+        async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            self._writers.append(writer)
+            far_reader, far_writer = await asyncio.open_connection(host, int(port))
+            self._writers.append(far_writer)
+            for _ in range(3):  # hello and challenge, proof and ready, request and go-ahead
+                far_writer.write(await reader.read(65536))
+                writer.write(await far_reader.read(65536))
+
+        self._proxy = await asyncio.start_server(forward, sock=listener(), limit=1024)
+        port_of_proxy = self._proxy.sockets[0].getsockname()[1]
+        self.address = PeerAddress(node=self._real.id, address=f"127.0.0.1:{port_of_proxy}")
+
+    async def stop(self) -> None:
+        self._proxy.close()
+        for writer in self._writers:
+            writer.close()

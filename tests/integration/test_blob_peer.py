@@ -13,7 +13,7 @@ import socket
 import struct
 import threading
 import tracemalloc
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -52,31 +52,16 @@ from sos.limits import (
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
 )
-from tests.integration.blob_bed import CLUSTER, Node, listener, nodes
-
-
-def blob(number: int) -> BlobId:
-    return BlobId(number.to_bytes(8, "big") + number.to_bytes(8, "little"))
-
-
-def body(size: int) -> bytes:
-    unit = b"".join(i.to_bytes(8, "big") for i in range(4099))
-    return (unit * (size // len(unit) + 1))[:size]
-
-
-def run(path: Path, count: int, test: Callable[[list[Node]], Awaitable[None]]) -> None:
-    async def main() -> None:
-        async with asyncio.timeout(60), nodes(path, count) as made:
-            await test(made)
-
-    asyncio.run(main())
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait on a condition that another task makes true."""
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110 - the condition has no event
-            await asyncio.sleep(0.005)
+from tests.integration.blob_bed import (
+    CLUSTER,
+    DeafPeer,
+    Node,
+    blob,
+    body,
+    listener,
+    run,
+    until,
+)
 
 
 def flip(path: Path, offset: int) -> None:
@@ -742,40 +727,11 @@ def test_slow_client_keeps_its_members(tmp_path: Path) -> None:
     run(tmp_path, 0, test)
 
 
-class _DeafPeer:
-    """A member that takes a connection and a PUT, and then reads nothing: a paused process."""
-
-    def __init__(self, real: Node) -> None:
-        self._real = real
-        self._writers: list[asyncio.StreamWriter] = []
-        self.address = real.address
-
-    async def start(self) -> None:
-        host, port = self._real.address.address.split(":")
-
-        async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            self._writers.append(writer)
-            far_reader, far_writer = await asyncio.open_connection(host, int(port))
-            self._writers.append(far_writer)
-            for _ in range(3):  # hello and challenge, proof and ready, request and go-ahead
-                far_writer.write(await reader.read(65536))
-                writer.write(await far_reader.read(65536))
-
-        self._proxy = await asyncio.start_server(forward, sock=listener(), limit=1024)
-        port_of_proxy = self._proxy.sockets[0].getsockname()[1]
-        self.address = PeerAddress(node=self._real.id, address=f"127.0.0.1:{port_of_proxy}")
-
-    async def stop(self) -> None:
-        self._proxy.close()
-        for writer in self._writers:
-            writer.close()
-
-
 def test_slow_member_is_dropped_in_bounded_memory(tmp_path: Path) -> None:
     """Design 5.2: a member that stands still neither slows the client to its speed nor makes the coordinator hold the body."""
 
     async def test(made: list[Node]) -> None:
-        deaf = _DeafPeer(made[2])
+        deaf = DeafPeer(made[2])
         await deaf.start()
         piece = os.urandom(MIB)
         tracemalloc.start()

@@ -169,6 +169,23 @@ def test_a_disk_without_a_free_byte_stops_nobody(cluster: Cluster, who: str) -> 
     check_all(cluster, expected)
 
 
+def test_a_disk_without_a_free_inode_is_full(cluster: Cluster) -> None:
+    """Scenario 38: `df` shows room, but the journal could not begin its next segment."""
+    node, other = cluster.nodes[:2]
+    before = _pids(cluster)
+    tmpfs.leave_inodes(node.data, 0)
+    try:
+        until(lambda: _low(cluster) == [node.name], "status tells of it", 20.0)
+        put_ok(other, "inodes", SMALL)
+    finally:
+        tmpfs.leave_inodes(node.data, 100_000)
+    until(lambda: _low(cluster) == [], "it is over", 20.0)
+    wait_in_sync(cluster, node)
+
+    assert get(node, "inodes").body == SMALL
+    assert _pids(cluster) == before
+
+
 def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) -> None:
     """Scenario 39: no traceback, no signal, nothing taken for damage; with space it starts and has everything."""
     node, other = cluster.nodes[0], cluster.nodes[1]

@@ -81,6 +81,17 @@ def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how:
         assert time.monotonic() < end, "the catalog grows with every write"
 
 
+def test_a_gateway_that_stays_stopped_is_replaced(cluster: Cluster) -> None:
+    """Scenario 93, outside a read: every resync, copy of the catalog and unlinking of this node would wait for it."""
+    (node,) = cluster.nodes
+    pid = node.children()["gateway-0"]
+
+    os.kill(pid, signal.SIGSTOP)
+
+    restart(cluster, node, "gateway-0", pid)
+    assert get_settled(node, "key").body == _INLINE
+
+
 def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
     """Scenario 95: a gateway finds rows on pages far beyond the end that the file had when it opened it."""
     (node,) = cluster.nodes

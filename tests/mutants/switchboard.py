@@ -405,7 +405,7 @@ MUTANTS: Final = (
         more=(  # nor by the gateway that fetched it
             Edit(
                 file="sos/service/snapshots.py",
-                find="            await asyncio.to_thread(os.fsync, descriptor)\n",
+                find="            await to_its_end(asyncio.to_thread(os.fsync, descriptor))\n",
                 put="",
             ),
         ),

@@ -5,13 +5,18 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing
 from functools import partial
+from pathlib import Path
 from typing import Final
+
+import pytest
 
 from sos.catalog.answers import Rejection
 from sos.catalog.environment import generation_directory
+from sos.catalog.model import NodeId
 from sos.errors import Unavailable
 from sos.gateway import UseCases
 from sos.limits import MIB
+from sos.service.snapshots import SnapshotServer
 from tests.crash.calls import Run, _read, _target
 from tests.sim.nodes.clients import etag_of
 
@@ -98,3 +103,38 @@ def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
     answers = {answer for (answer,) in reads if not isinstance(answer, Unavailable)}
     assert answers == {run.stored["missed-0"]}
     assert run.machine.gateways[0] is gateway
+
+
+def test_another_member_gives_the_copy_that_the_leader_cannot(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 51: a page of the leader's catalog has rotted that nothing else reads."""
+    cluster = run.cluster
+    _leave_behind(run)
+    leader, make = cluster.leader(), SnapshotServer._make
+    assert leader is not None
+
+    async def rotten(server: SnapshotServer, path: Path, member: NodeId) -> None:
+        if path.is_relative_to(leader.catalog.directory):
+            raise Unavailable("the copy failed: MDB_PAGE_NOTFOUND")
+        await make(server, path, member)
+
+    monkeypatch.setattr(SnapshotServer, "_make", rotten)
+    cluster.heal()
+    run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
+
+    assert cluster.leader() is leader
+    run.check()
+
+
+def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) -> None:
+    """P14: the room of a removed file comes back only then."""
+    _leave_behind(run)
+    run.cluster.heal()
+    run.until(lambda: run.cluster.world.counts[_INSTALLED] == 1)
+    run.cluster.world.run_for(0.05)
+
+    for gateway in run.machine.gateways.values():
+        assert gateway.parts is not None
+        with gateway.parts.access._reader.view() as view:
+            assert view.generation == gateway.parts.link.state.generation > 1

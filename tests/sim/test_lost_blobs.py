@@ -3,20 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
+
+import pytest
 
 from sos.catalog.answers import PartFault, PartRefused, Result
 from sos.catalog.commands import ListedPart
-from sos.catalog.model import ALWAYS, AccessKeyId, Stored, StoredHeaders, UploadId
+from sos.catalog.model import (
+    ALWAYS,
+    AccessKeyId,
+    CopySourceCondition,
+    Stored,
+    StoredHeaders,
+    UploadId,
+)
 from sos.errors import Corruption
 from sos.gateway import UseCases
+from sos.limits import MIB
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
     CreateUploadRequest,
+    PartCopyRequest,
     PutRequest,
     Target,
 )
+from tests.crash.calls import Run
+from tests.crash.uploads import upload
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
 from tests.sim.nodes.schedule import listening
@@ -51,16 +65,20 @@ async def _send_part(cases: UseCases, upload: UploadId) -> Result:
 
 
 async def _complete(cases: UseCases, upload: UploadId) -> Result:
-    request = CompleteRequest(
-        target=_UPLOADED,
+    part = ListedPart(number=1, etag=etag_of(_DATA))
+    return await cases.uploads.complete(_listing(_UPLOADED, upload, part))
+
+
+def _listing(target: Target, upload: UploadId, *parts: ListedPart) -> CompleteRequest:
+    return CompleteRequest(
+        target=target,
         upload=upload,
-        parts=(ListedPart(number=1, etag=etag_of(_DATA)),),
+        parts=parts,
         condition=ALWAYS,
         checksum=None,
         composite=None,
         size_bytes=None,
     )
-    return await cases.uploads.complete(request)
 
 
 async def _copy(cases: UseCases) -> Result:
@@ -69,11 +87,13 @@ async def _copy(cases: UseCases) -> Result:
 
 
 def _lose_all(cluster: Cluster) -> None:
-    """Every blob file goes from every disk; whoever serves next is compared."""
+    """Every blob file of the size of ``_DATA`` goes from every disk; whoever serves next is compared."""
     for machine in cluster.machines.values():
         assert machine.store is not None
         with machine.store.view() as view:
-            names = [record.blob.hex() for record in view.blobs()]
+            names = [
+                record.blob.hex() for record in view.blobs() if record.size_bytes == len(_DATA)
+            ]
         for name in names:
             machine.disk.lose_file(f"{machine.blobs}/{name[-2:]}/{name}")
         machine.kill_gateway(0)
@@ -84,7 +104,7 @@ def _has_no_holders(cluster: Cluster) -> bool:
     for store in stores:
         assert store is not None
         with store.view() as view:
-            if any(record.holders for record in view.blobs()):
+            if any(record.holders for record in view.blobs() if record.size_bytes == len(_DATA)):
                 return False
     return cluster.is_serving()
 
@@ -120,3 +140,64 @@ def test_what_nobody_has_is_neither_copied_nor_completed() -> None:
             assert isinstance(ask(_copy), Stored)
     finally:
         cluster.close()
+
+
+@pytest.mark.parametrize("into", ["object", "part"])
+def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
+    run: Run, monkeypatch: pytest.MonkeyPatch, into: str
+) -> None:
+    """Its parts are let go between the look at its row and the look at them."""
+    assert isinstance(upload(run.ask, _OBJECT), Stored)
+    upload_id = run.ask(_begin)
+
+    async def copy(cases: UseCases) -> Any:
+        plain = cases.objects._find_segments
+
+        async def late(*arguments: Any) -> Any:
+            await _put(cases)
+            await cases.objects.find(_OBJECT, with_body=False)  # it is applied here
+            return await plain(*arguments)
+
+        monkeypatch.setattr(cases.objects, "_find_segments", late)
+        if into == "object":
+            return await _copy(cases)
+        record: Any = await cases.uploads.find(_UPLOADED, upload_id)
+        request = PartCopyRequest(
+            target=_UPLOADED,
+            number=2,
+            source=_OBJECT,
+            span=None,
+            source_condition=CopySourceCondition(),
+        )
+        return await cases.uploads.copy_part(request, record)
+
+    assert run.ask(copy).etag == etag_of(_DATA)
+
+
+def test_a_lost_part_is_told_before_the_first_byte(run: Run) -> None:
+    """Scenario 49: else the answer is 200, and every retry streams all that comes before it."""
+    first, cluster = body_of(2, 5 * MIB), run.cluster
+
+    async def store(cases: UseCases) -> Any:
+        created: Any = await cases.uploads.create(
+            CreateUploadRequest(_OBJECT, StoredHeaders(), None, composite=False)
+        )
+        record: Any = await cases.uploads.find(_OBJECT, created.upload)
+        parts = []
+        for number, data in enumerate((first, _DATA), 1):
+            body = Body(data, 0.0, tells_length=True)
+            await cases.uploads.put_part(_OBJECT, record, number, body, is_checksum_sent=False)
+            parts.append(ListedPart(number=number, etag=etag_of(data)))
+        return await cases.uploads.complete(_listing(_OBJECT, created.upload, *parts))
+
+    async def open_up_to(stop: int, cases: UseCases) -> None:
+        found: Any = await cases.objects.find(_OBJECT, with_body=True)
+        await (await cases.objects.open(found, 0, stop)).aclose()
+
+    assert isinstance(run.ask(store), Stored)
+    run.until(cluster.is_whole)
+    _lose_all(cluster)
+    run.until(lambda: _has_no_holders(cluster))
+
+    assert isinstance(run.ask(partial(open_up_to, len(first) + 1)), Corruption)
+    assert run.ask(partial(open_up_to, len(first))) is None

@@ -49,7 +49,7 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
     (
         3,
         (
-            Fault(1.0, "isolate", "leader", "", 3.0),
+            Fault(2.5, "isolate", "leader", "", 2.5),
             *(
                 Fault(5.0 + 0.3 * number, "kill_gateway", f"n{number % 3 + 1}")
                 for number in range(9)

@@ -10,8 +10,8 @@ import pytest
 
 from sos.blob.layout import PINS
 from sos.catalog import upload_writer
-from sos.catalog.model import StoredHeaders
-from sos.errors import EXIT_DISK, Unavailable
+from sos.catalog.model import Stored, StoredHeaders
+from sos.errors import EXIT_DISK, StorageFull, Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB
 from sos.raft.vote import VOTE_NAME
@@ -108,6 +108,11 @@ def test_below_the_reserve_only_new_writes_are_refused(
             assert isinstance(refusal, Unavailable)
             assert "full" in str(refusal)
         assert run.ask(partial(_read, "before")) == run.stored["before"]
+    begin = CreateUploadRequest(_target("refused"), StoredHeaders(), None, composite=False)
+    assert isinstance(run.ask(lambda cases: cases.uploads.create(begin)), StorageFull)
+    tag = run.ask(lambda cases: cases.objects.put_tags(_target("before"), (("a", "b"),)))
+    assert isinstance(tag, StorageFull)
+    assert isinstance(run.ask(lambda cases: cases.objects.put_tags(_target("before"), ())), Stored)
     run.delete("to delete")
     assert run.stored["to delete"] == ""
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, cast
 
-from sos.raft.api import Entry, RaftSettings
+from sos.clock import Clock, ManualClock
+from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.applying import Applying
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.members import MemberList
@@ -50,14 +52,16 @@ class _Nobody:
     def applied(self, _: int) -> None: ...
 
 
-def _applying(node: _Behind, machine: MapMachine, *, gather_s: float = 0.0) -> Applying:
+def _applying(
+    node: _Behind, machine: MapMachine, *, gather_s: float = 0.0, clock: Clock | None = None
+) -> Applying:
     return Applying(
         core=cast(Any, node),
         log=cast(Any, node),
         machine=machine,
         membership=cast(Any, _Nobody()),
         proposals=cast(Any, _Nobody()),
-        clock=SimClock(World(1)),
+        clock=clock or SimClock(World(1)),
         settings=RaftSettings(apply_entries_max=10, apply_gather_s=gather_s),
         wake=lambda: None,
         has_room=lambda: True,
@@ -99,3 +103,24 @@ def test_no_reader_finds_a_laborious_entry_waiting() -> None:
         shown.append(machine.applied()[0])
 
     assert shown == [1, 1, 4, 4, 4, 7]
+
+
+def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
+    """P17: heartbeats are sent and answered by the same thread."""
+    clock, node = ManualClock(), _Behind(last=11)
+
+    class Slow(MapMachine):
+        def apply(self, entries: Sequence[LogEntry], /, *, hold: bool = False) -> Sequence[object]:
+            clock.advance(0.1 * len(entries))
+            return super().apply(entries, hold=hold)
+
+    machine = Slow(MemberList(members=()))
+    node.commands = {index: COMMAND + machine.encode(index, 20_000) for index in range(2, 12)}
+    applying = _applying(node, machine, clock=clock)
+
+    for _ in range(10):
+        before = clock.monotonic()
+        applying.turn()
+        assert clock.monotonic() - before < 0.2
+
+    assert node.applied == 11

@@ -8,6 +8,7 @@ import os
 import shutil
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -339,8 +340,8 @@ def test_leaving_without_commit_keeps_nothing(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("point", ["put.spool.written", "put.blob.renamed"])
-def test_cancelled_during_commit_keeps_nothing(bed: Bed, tmp_path: Path, point: str) -> None:
-    """Fault 63: the thread that syncs cannot be cancelled; what it finishes is taken back, as nobody was told of it."""
+def test_cancelled_during_commit_a_whole_copy_stays(bed: Bed, tmp_path: Path, point: str) -> None:
+    """Fault 63, P13: the thread that syncs cannot be cancelled, and a comparison may count what has its name."""
     flag = tmp_path / "paused"
     failpoints.arm(f"{point}=pause:{flag}", test_mode=True)
 
@@ -353,36 +354,13 @@ def test_cancelled_during_commit_keeps_nothing(bed: Bed, tmp_path: Path, point: 
         flag.unlink()
         with pytest.raises(asyncio.CancelledError):
             await task
-        assert not await bed.files.exists(blob(1))
+        assert await bed.get(blob(1)) == b"x" * 100
 
     try:
         bed.run(main())
     finally:
         failpoints.arm(None, test_mode=True)
     assert bed.temporary() == []
-
-
-def test_abort_spares_an_older_copy(bed: Bed, tmp_path: Path) -> None:
-    """P12: a copy that was counted before outlives an aborted second write of the same blob."""
-    bed.run(bed.put(blob(1), b"bytes"))
-    flag = tmp_path / "paused"
-    failpoints.arm(f"put.blob.renamed=pause:{flag}", test_mode=True)
-
-    async def main() -> bytes:
-        task = asyncio.ensure_future(bed.put(blob(1), b"bytes"))
-        async with asyncio.timeout(10):
-            while not flag.exists():  # noqa: ASYNC110 - the flag is a file
-                await asyncio.sleep(0.001)
-        task.cancel()
-        flag.unlink()
-        with pytest.raises(asyncio.CancelledError):
-            await task
-        return await bed.get(blob(1))
-
-    try:
-        assert bed.run(main()) == b"bytes"
-    finally:
-        failpoints.arm(None, test_mode=True)
 
 
 @pytest.mark.parametrize("size", [100, 5 * MIB])
@@ -493,6 +471,22 @@ def test_quarantine(bed: Bed) -> None:
     assert not bed.run(bed.files.quarantine(blob(1)))
     bed.run(bed.put(blob(1), data))
     assert bed.run(bed.get(blob(1))) == data
+
+
+def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> None:
+    """It counted through all blobs; such a copy may have the last sound block."""
+    bed = Bed(tmp_path)
+    stored = [bed.run(bed.put(blob(number), body(100, number))) for number in (1, 2)]
+    for number, one in zip((7, 9), stored, strict=True):
+        bed.file(one.blob_id).rename(tmp_path / QUARANTINE / f"{number:08d}.{one.blob_id.hex()}")
+
+    async def first_block(one: StoredBlob) -> bytes:
+        async with await bed.files.open_any(one.blob_id, crc64=one.crc64, index=0) as file:
+            return bytes(await file.read_block(0))
+
+    bed.run(bed.files.renumber_bad())
+
+    assert [bed.run(first_block(one)) for one in stored] == [body(100, 1), body(100, 2)]
 
 
 def test_a_sound_copy_is_not_quarantined(bed: Bed) -> None:
@@ -637,6 +631,30 @@ def test_leftovers_of_dead_processes_go(bed: Bed) -> None:
     assert not dead.exists()
     assert bed.run(bed.get(blob(1))) == bytes(8 * MIB)
     assert bed.run(bed.files.remove_leftovers()) == 0
+
+
+def test_a_start_on_a_full_disk_makes_room_with_what_the_dead_left(tmp_path: Path) -> None:
+    """Scenario 38: a directory needs a block, and half an upload may have taken the last ones."""
+    prepare_directories(str(tmp_path))
+    dead, other = tmp_path / TEMPORARY / "00000000deadbeef", tmp_path / "of another program"
+
+    class FullDisk(SystemDisk):
+        def mkdir(self, path: str) -> None:
+            if dead.exists() or other.exists():
+                raise DiskFull(errno.ENOSPC, "no space", path)
+            super().mkdir(path)
+
+    start = partial(BlobFiles, str(tmp_path), on_fatal=print, disk=FullDisk())
+    other.touch()
+    with pytest.raises(DiskFull):
+        start()
+    assert list((tmp_path / TEMPORARY).iterdir()) == []
+
+    other.unlink()
+    dead.mkdir()
+    (dead / "half").write_bytes(b"half a blob")
+    start().close()
+    assert list((tmp_path / TEMPORARY).iterdir()) == []
 
 
 def test_close_leaves_nothing(bed: Bed) -> None:

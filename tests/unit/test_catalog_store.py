@@ -8,7 +8,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -663,6 +663,27 @@ for line in sys.stdin:
     except ViewBehind:
         print("behind", flush=True)
 """
+
+
+def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
+    """P14: the log may do now, and then no other fetch would ever remove it."""
+    CatalogStore.create(path, formation()).close()
+    (path / "incoming").mkdir()
+    (path / "incoming" / "token").write_bytes(b"half a catalog")
+
+    CatalogStore.open(path).close()
+
+    assert list(path.glob("incoming/*")) == []
+
+
+def test_the_generation_that_is_being_installed_is_no_old_one(path: Path) -> None:
+    """P16: old ones are removed in a thread, while the core may install the next."""
+    with closing(CatalogStore.create(path, formation())) as store:
+        coming = path / str(store.generation + 1)
+        coming.mkdir()
+        store.remove_old_generations()
+
+    assert coming.exists()
 
 
 def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Path) -> None:

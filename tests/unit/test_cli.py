@@ -27,6 +27,7 @@ from sos.core.status import waiting_status
 from sos.errors import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, StartRefused
 from sos.raft.handshake import Refusal, RefusalCode
 from sos.raft.journal_load import damaged
+from tests.integration.cluster import free_ports
 
 
 def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
@@ -141,7 +142,8 @@ def test_an_unusable_directory_is_named(tmp_path: Path) -> None:
     """An unwritable directory (here: a file in its place; root may write everywhere)."""
     blocker = tmp_path / "file"
     blocker.write_text("")
-    ports = ["--s3", "127.0.0.1:29001", "--admin", "127.0.0.1:29002", "--listen", "127.0.0.1:29003"]
+    s3, admin, listen = (f"127.0.0.1:{port}" for port in free_ports(3, pairs=True))
+    ports = ["--s3", s3, "--admin", admin, "--listen", listen]
     done = _sos(["serve", "--data", str(blocker / "x"), "--name", "n1", *ports])
     _assert_one_line(done, "cannot be made")
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 from hypothesis import given
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 
 from sos.catalog.answers import Done, Rejection, Result
 from sos.catalog.codec import decode_entry, encode_command, encode_result
-from sos.catalog.commands import Command, ReportHolders, RevokeAccessKey
+from sos.catalog.commands import Command, DeleteEntry, DeleteObjects, ReportHolders, RevokeAccessKey
 from sos.catalog.model import AccessKeyId, BlobId, NodeId
 from sos.clock import ManualClock
 from sos.core.catchup import CatchUp, MemberView
@@ -29,10 +30,11 @@ from sos.core.messages import (
     encode_proposals,
     encode_report,
 )
-from sos.core.proposer import OwnProposals, Proposer
+from sos.core.proposer import OwnProposals, Proposer, RemoteOrigin
 from sos.errors import FatalStop, MajorityForgot, NotYet, OutcomeUnknown, Unavailable
-from sos.limits import COMMIT_S_MAX, PROPOSALS_QUEUED_MAX
+from sos.limits import COMMIT_S_MAX, LINK_FRAME_BYTES_MAX, PROPOSALS_QUEUED_MAX
 from sos.link.protocol import Answer
+from sos.link.server import Connection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
@@ -126,6 +128,47 @@ def test_outcomes_keep_their_certainty(outcome: ProposeOutcome, answer: Answer) 
         await _turns()
         raft.entries[0][1](outcome)
         assert origin.answers[_rows(1)[0][0]][0] is answer
+
+    _with_loop(test)
+
+
+def test_batches_of_deletes_do_not_share_an_entry() -> None:
+    """P17: a thousand keys are 20 KB and 20 ms on every member; fifty batches in one piece outlast an election timeout."""
+
+    async def test() -> None:
+        raft = FakeConsensus()
+        keys = tuple(DeleteEntry(key=f"{number:016d}") for number in range(1000))
+        command = encode_command(
+            DeleteObjects(access_key=AccessKeyId("k"), bucket="b", entries=keys)
+        )
+        Proposer(raft, clock=ManualClock()).submit(
+            [(request_id, 1, command) for request_id, _, _ in _rows(50)], FakeOrigin()
+        )
+        await _turns()
+
+        assert {len(decode_entry(payload)) for payload, _ in raft.entries} == {1}
+
+    _with_loop(test)
+
+
+def test_large_answers_leave_in_frames_that_fit() -> None:
+    """Each may have 11 KB; a frame over the cap ended the core, or was lost on its way to a follower."""
+
+    async def test() -> None:
+        raft, frames = FakeConsensus(), list[bytes]()
+        server = SimpleNamespace(loop=asyncio.get_running_loop(), applied_index=1)
+        link = Connection(cast(Any, server), cast(Any, None))
+        link.connection_made(
+            cast(Any, SimpleNamespace(write=frames.append, get_extra_info=lambda _: None))
+        )
+        for origin in (link, RemoteOrigin(raft, N2)):
+            for request_id, _, _ in _rows(1000):
+                origin.answer(request_id, Answer.RESULT, bytes(11_000))
+        await _turns()
+
+        for sent in (frames, [message for _, message in raft.sent]):
+            assert sum(map(len, sent)) > 1000 * 11_000
+            assert max(map(len, sent)) < LINK_FRAME_BYTES_MAX
 
     _with_loop(test)
 
@@ -255,7 +298,7 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
         async def propose(command: Command) -> Result:
             assert isinstance(command, ReportHolders)
             proposed.append(command)
-            if command.owes_lost and len(proposed) == 1:
+            if command.owes_lost:
                 raise NotYet("an old member")
             return Done()
 
@@ -263,10 +306,12 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
             propose, node=N1, boot=1, are_counted=lambda blobs: not blobs, on_doubt=_no_doubt
         )
         reports.add((), (BlobId(bytes(16)),), answers.append)
-        await _until(lambda: len(proposed) == 3)
+        await _until(lambda: len(answers) == 1)
+        reports.add((BlobId(bytes([1]) * 16),), (), answers.append)
+        await _until(lambda: len(answers) == 2)
 
-        assert answers == [False]
-        assert [p.owes_lost for p in proposed] == [True, False, True]
+        assert answers == [False, True]
+        assert [p.owes_lost for p in proposed] == [True, False, False]
 
     _with_loop(test)
 

@@ -57,6 +57,23 @@ class Jobs:
         return len(self.asked)
 
 
+def test_a_count_of_another_day_is_not_shown() -> None:
+    """The same member is away again: `member remove` goes by what it alone has now."""
+    clock, jobs = ManualClock(), Jobs()
+    risks = Risks(clock=clock, start_job=jobs.start)
+    two, away = [Copies(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
+    risks.update(two, away=away, quorum=2, blobs=9)
+    jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {away[0]: 0}})
+    risks.update(
+        [Copies(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
+    )
+    clock.advance(86_400.0)
+
+    risks.update(two, away=away, quorum=2, blobs=9)
+
+    assert (risks.shown, risks.beyond) == (Risk(None, None), None)
+
+
 def test_what_counters_do_not_tell_is_counted_now_and_then() -> None:
     """protocols.md 4.7: one job at a time, again after a while, and at once when members come or go."""
     clock, jobs = ManualClock(), Jobs()

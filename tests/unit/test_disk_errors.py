@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 from pathlib import Path
 
 import pytest
@@ -30,8 +29,10 @@ def _end_twice_and_start(config: Config) -> None:
 
 
 def _leave_free(monkeypatch: pytest.MonkeyPatch, free_bytes: int) -> None:
-    usage = shutil.disk_usage("/")._replace(free=free_bytes)
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    real = os.statvfs("/")
+    blocks = -(-free_bytes // real.f_frsize)
+    space = os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
+    monkeypatch.setattr(os, "statvfs", lambda _: space)
 
 
 def test_errors_count_below_the_reserve_too(

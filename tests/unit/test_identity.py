@@ -19,6 +19,7 @@ from sos.raft.identity import (
     Prepared,
     lock_directory,
 )
+from sos.raft.small_files import decode_document
 from tests.faults.simdisk import SimDisk
 
 CLUSTER = bytes(range(16))
@@ -252,3 +253,14 @@ class _Other(ManualIds):
 
     def random_bytes(self, count: int) -> bytes:
         return b"\xee" * count
+
+
+def test_no_older_release_starts_on_the_only_copy(tmp_path: Path) -> None:
+    """It would not know the mark, take part, and write the file again without it."""
+    directory = DataDirectory.create(SystemDisk(), str(tmp_path), name="n1", ids=ManualIds())
+    directory.write_knows_more()
+
+    document = decode_document((tmp_path / "identity").read_bytes())
+
+    assert document is not None
+    assert document["version"] >= 3

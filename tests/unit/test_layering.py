@@ -98,7 +98,7 @@ CLOCK_PROTOCOLS = frozenset({"Clock", "IdSource"})
 PURE = frozenset(
     {
         *("sos.limits", "sos.errors", "sos.packing", "sos.checksum", "sos.settings", "sos.values"),
-        "sos.levels",
+        *("sos.levels", "sos.runs"),
         "sos.catalog.model",
         "sos.catalog.commands",
         "sos.catalog.answers",
@@ -436,7 +436,7 @@ def test_broad_excepts_stand_where_they_may() -> None:
     And `sos prove`, where Python's own exit code would accuse the store.
     """
     allowed = {"sos.s3.app", "sos.blob.peer", "sos.link.client", "sos.admin.http", "sos.raft.node"}
-    allowed |= {"sos.cli.prove"}
+    allowed |= {"sos.service.upkeep", "sos.cli.prove"}
     wrong = [
         module.name
         for module in MODULES.values()

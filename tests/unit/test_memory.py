@@ -66,6 +66,8 @@ def test_a_stalled_upload_holds_nothing_that_was_written() -> None:
     """P17, P18: what each of many slow clients keeps would be missing for all."""
 
     class Target:
+        unsent_bytes = 0
+
         async def __aenter__(self) -> Target:
             return self
 
@@ -101,7 +103,7 @@ def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> N
             held = 20 * MIB
             with pytest.raises(QueueFull), room.upload():
                 pass
-            waiting = asyncio.ensure_future(room.wait())
+            waiting = asyncio.ensure_future(room.wait(lambda: None))
             await asyncio.sleep(0)
             assert not waiting.done()
             held = 5 * MIB

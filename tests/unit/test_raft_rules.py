@@ -25,6 +25,7 @@ from sos.raft.snapshot import (
     check_attached,
     decide_install,
     must_finish_install,
+    will_attach,
 )
 
 
@@ -287,6 +288,14 @@ def test_an_install_that_a_crash_cut_is_finished() -> None:
     assert not must_finish_install(LOG, (14, 3), None)
     assert not must_finish_install(LOG, (21, 4), point)  # it went on since: not ours to repair
     assert not must_finish_install(LOG, (13, 2), _point(13, 2))
+
+
+def test_a_copy_that_was_put_back_does_not_erase_the_log() -> None:
+    """Scenario 52: a backup of a catalog that had just come as a copy, older than all that the journal still has."""
+    old = (LOG.first_index - 1, 1)
+
+    assert not must_finish_install(LOG, old, _point(*old))
+    assert not will_attach(LOG, old, is_as_installed=True)
 
 
 @pytest.mark.parametrize("applied", [(15, 3), (14, 2), (9, 1)])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -112,6 +113,10 @@ class Served:
         return exchange
 
 
+def _space(free_bytes: int) -> SimpleNamespace:
+    return SimpleNamespace(f_bavail=free_bytes, f_frsize=1, f_files=0)
+
+
 def _token(number: int) -> str:
     return f"{number:032x}"
 
@@ -146,18 +151,37 @@ def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
 
 
 def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> None:
-    """Scenario 57: a target that dies in each fetch does not fill the disk, nor lock itself out."""
+    """Scenario 57: a target that dies or is wiped in each fetch does not fill the disk, nor lock itself out."""
 
     async def run() -> None:
         served = Served(tmp_path)
         for number in range(5):
             with pytest.raises(PeerUnreachable):
-                await served.ask(FakeExchange(N2, _token(number), cut_after=0))
+                await served.ask(
+                    FakeExchange(NodeId(f"n2@{number // 2:016x}"), _token(number), cut_after=0)
+                )
             assert len(list(served.directory.iterdir())) == 1
         # Another member's is not touched.
         with pytest.raises(PeerUnreachable):
             await served.ask(FakeExchange(N3, _token(9), cut_after=0))
         assert len(list(served.directory.iterdir())) == 2
+
+    asyncio.run(run())
+
+
+def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Path) -> None:
+    """Scenario 57: two of them kept every other member waiting for ten minutes."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        for node in (N2, N3):
+            with pytest.raises(PeerUnreachable):
+                await served.ask(FakeExchange(node, _token(1), cut_after=0))
+        fourth = NodeId("n4@0000000000000004")
+        with pytest.raises(Unavailable, match="too many"):
+            await served.ask(FakeExchange(fourth, _token(1)))
+        served.clock.advance(SNAPSHOT_KEPT_S / 5)
+        assert (await served.ask(FakeExchange(fourth, _token(1)))).body == COPY
 
     asyncio.run(run())
 
@@ -206,7 +230,7 @@ def test_a_copy_leaves_the_floor_of_the_disk(
     async def run() -> None:
         nonlocal free
         served = Served(tmp_path)
-        monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free, f_frsize=1))
+        monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
         with pytest.raises(Unavailable, match="no room"):
             await served.ask(FakeExchange(N2, _token(1)))
         assert list(served.directory.iterdir()) == []
@@ -322,13 +346,42 @@ def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
     assert list(directory.iterdir()) == []
 
 
+def test_a_cancelled_fetch_writes_into_no_other_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: the thread goes on, and the number of a closed descriptor is given to the next file."""
+    entered, released, plain = threading.Event(), threading.Event(), os.pwrite
+
+    def late_write(descriptor: int, data: bytes, offset: int) -> int:
+        entered.set()
+        released.wait(20)
+        return plain(descriptor, data, offset)
+
+    async def run() -> list[int]:
+        task = asyncio.ensure_future(_fetcher(tmp_path, FakePeers()).fetch(N2))
+        await asyncio.to_thread(entered.wait, 20)
+        for _ in range(3):  # the core says so with every heartbeat
+            task.cancel()
+            await asyncio.wait((task,), timeout=0.03)
+        others = [os.open(tmp_path / "other", os.O_WRONLY | os.O_CREAT) for _ in range(8)]
+        released.set()
+        await asyncio.wait((task,))
+        return others
+
+    monkeypatch.setattr(os, "pwrite", late_write)
+    for descriptor in asyncio.run(run()):
+        os.close(descriptor)
+
+    assert (tmp_path / "other").read_bytes() == b""
+
+
 def test_who_has_no_room_does_not_have_copy_after_copy_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 37: the leader wrote its whole catalog every few seconds, for as long as a follower's disk was full."""
     monkeypatch.setattr(snapshots, "_PAUSE_S", 0.0)
     free, peers = FLOOR + len(COPY) - 1, FakePeers()
-    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free, f_frsize=1))
+    monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
     fetcher = _fetcher(tmp_path, peers)
 
     async def run() -> None:

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
+
 from sos.blob.files import BlobFiles
 from sos.blob.handshake import PeerAddress
 from sos.blob.quarantine import BadCopy
@@ -137,6 +139,26 @@ def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
 
     assert bed.files.here == set()
     assert bed.upkeep.unlinked == 1
+
+
+@pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
+def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+    """Scenario 45: nobody watches its task, and without it no delete would free any space."""
+    bed, turns = Bed(), asyncio.Semaphore(0)
+
+    async def short() -> None:
+        turns.release()
+        raise error
+
+    async def run() -> None:
+        task = asyncio.ensure_future(bed.upkeep.run())
+        for _ in range(2):
+            await asyncio.wait_for(turns.acquire(), 10)
+        task.cancel()
+
+    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
+    monkeypatch.setattr(bed.upkeep, "sweep", short)
+    asyncio.run(run())
 
 
 def test_each_forgotten_blob_has_its_own_delay() -> None:

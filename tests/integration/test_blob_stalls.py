@@ -1,0 +1,316 @@
+"""A member whose disk stands still, and calls that are given up: what they cost the others (faults 34, 45, 63)."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import threading
+import tracemalloc
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from sos.blob import fetch, laggards, peer
+from sos.blob.aligned import held_bytes
+from sos.blob.exchange import PeerExchange
+from sos.blob.files import THREADS
+from sos.blob.format import Buffer
+from sos.blob.lane import Lane, Piece
+from sos.blob.peer_errors import PeerRefused, PeerUnreachable
+from sos.blob.room import UploadRoom
+from sos.blob.sink import StoredBlob
+from sos.blob.upload import Upload
+from sos.clock import ManualClock
+from sos.limits import GIB, MIB
+from sos.service.copied import one_piece
+from sos.service.parts import PartsStream, Segment, SourceStream
+from tests.integration.blob_bed import DeafPeer, Node, blob, body, chunked, node_id, run, until
+
+
+@contextmanager
+def _stalled(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
+    """No sync of a directory returns on ``node``; yields those that wait."""
+    released, waiting = threading.Event(), list[str]()
+    disk = node.files._disk
+    plain = disk.fsync_directory
+
+    def sync(path: str) -> None:
+        waiting.append(path)
+        released.wait(60)
+        plain(path)
+
+    monkeypatch.setattr(disk, "fsync_directory", sync)
+    try:
+        yield waiting
+    finally:
+        released.set()
+
+
+def _opened() -> set[str]:
+    """What this process has open. Not a count: what other tests left may be closed at any moment."""
+    names = set()
+    for number in os.listdir("/proc/self/fd"):
+        with suppress(FileNotFoundError):  # that of the listing
+            names.add(os.readlink(f"/proc/self/fd/{number}"))
+    return names
+
+
+@pytest.mark.parametrize("uploads", [4, 8])
+def test_a_member_that_stands_still_does_not_take_the_memory_of_all_uploads(
+    tmp_path: Path, uploads: int
+) -> None:
+    """Scenario 34. No write has a full window for it, yet together they fill the room."""
+
+    async def test(made: list[Node]) -> None:
+        deaf = DeafPeer(made[2])
+        await deaf.start()
+        writer = made[0].new_writer(room=UploadRoom(32 * MIB))
+        members, data = [made[0].address, made[1].address, deaf.address], body(16 * MIB)
+        try:
+            written = await asyncio.gather(
+                *(
+                    writer.write(chunked(data, MIB), blob_id=blob(n), members=members, quorum=2)
+                    for n in range(uploads)
+                )
+            )
+        finally:
+            await deaf.stop()
+            await writer.close()
+
+        assert [set(one.holders) for one in written] == [{made[0].id, made[1].id}] * uploads
+
+    run(tmp_path, 3, test)
+
+
+def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
+    """Under full load the room is always taken, and by the slowest: each drop would be a copy for the resync."""
+
+    class Paced(AbstractAsyncContextManager["Paced"]):
+        unsent_bytes = 0
+
+        def __init__(self, turns: asyncio.Semaphore) -> None:
+            self._turns = turns
+
+        async def __aexit__(self, *_: object) -> None:
+            pass
+
+        async def write(self, data: Buffer, crc: int | None = None) -> None:
+            await self._turns.acquire()
+
+        async def commit(self) -> StoredBlob:
+            raise AssertionError("the body has not ended")
+
+    async def test() -> None:
+        clock, turns = ManualClock(), asyncio.Semaphore(0)
+        watch = laggards.Laggards(clock, room_bytes=16 * MIB)
+        upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
+        for number, its in enumerate((asyncio.Semaphore(1000), turns)):
+            upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved))
+        slow, piece = upload.lanes[1], Piece(bytes(MIB), 0)
+
+        async def one_second(*, pushed: int, taken: int) -> None:
+            for _ in range(pushed):
+                await upload.push(piece, GIB)
+            for _ in range(taken):
+                turns.release()
+            await until(turns.locked)
+            await asyncio.sleep(0)
+            clock.advance(1.0)
+            watch.make_room()
+
+        with watch.watching(upload):
+            await one_second(pushed=16, taken=0)
+            for _ in range(5):
+                await one_second(pushed=16, taken=16)
+            assert slow.is_alive
+            await one_second(pushed=2, taken=2)
+            assert not slow.is_alive
+
+    asyncio.run(test())
+
+
+def test_reads_from_other_members_take_no_room_of_uploads(tmp_path: Path) -> None:
+    """Scenarios 45, 65: a node that was just added has no blobs, and its collector may not come for long."""
+
+    async def test(made: list[Node]) -> None:
+        stored = await made[1].put(blob(1), body(MIB))
+        gc.disable()
+        tracemalloc.start()
+        try:
+            for _ in range(20):
+                await made[0].read(stored, made[1:])
+            kept_bytes, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+            gc.enable()
+        before = held_bytes()
+        waiting = await made[0].reader.open(
+            blob_id=blob(1), size_bytes=MIB, crc64=stored.crc64, holders=[made[1].address]
+        )
+        async with waiting:
+            assert held_bytes() <= before
+        assert kept_bytes < 8 * MIB
+
+    run(tmp_path, 2, test)
+
+
+def test_parts_whose_client_waits_hold_nothing() -> None:
+    """Scenario 65: most large objects are in parts, and a crowd of slow clients is served in turns."""
+    opened: list[int] = []
+
+    async def open_one(segment: Segment, position: int) -> SourceStream:
+        assert segment.data is not None
+        opened.append(position)
+
+        async def close() -> None:
+            opened.pop()
+
+        return SourceStream(one_piece(segment.data[position:]), close)
+
+    async def test() -> None:
+        segments = [Segment(0, 3, data, None, 3, b"", ()) for data in (b"abc", b"def", b"ghi")]
+        stream = PartsStream(segments, open_one, cast(Any, None))
+        await stream.begin()
+        for position in (4, 0, 3, 9):
+            await stream.restart(position)
+            assert opened == []
+            assert b"".join([view async for view in stream]) == b"abcdefghi"[position:]
+
+    asyncio.run(test())
+
+
+def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 34: nobody waits for its answers, so nothing else would bound what it gathers."""
+    monkeypatch.setattr(laggards, "_BACKLOG_S", 0.0)
+
+    async def test(made: list[Node]) -> None:
+        with _stalled(made[2], monkeypatch):
+            for number in range(3 * laggards.BACKLOG_BLOBS):
+                await made[0].write(blob(number), body(100_000), made)
+        await made[0].writer.close()
+        assert sum(node == made[2].id for _, node in made[0].late) == laggards.BACKLOG_BLOBS
+
+        await made[0].write(blob(99), body(100_000), made)
+        await until(made[2].file(blob(99)).exists)
+
+    run(tmp_path, 3, test)
+
+
+def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: short memory alone refuses none, and the node takes them again by itself."""
+    monkeypatch.setattr(peer, "_BEHIND_S", 0.0)
+
+    async def test(made: list[Node]) -> None:
+        sender, node = made
+        node.server._held_bytes_max = -1
+
+        async def put(number: int) -> None:
+            async with sender.peers.put(node.address, blob(number)) as stream:
+                await stream.write(body(100_000))
+                await stream.commit()
+
+        with _stalled(node, monkeypatch) as waiting:
+            first = asyncio.ensure_future(put(1))
+            await until(lambda: bool(waiting))
+            with pytest.raises(PeerRefused, match="disk is behind"):
+                await asyncio.wait_for(put(2), 10)
+        await first
+        await put(2)
+
+    run(tmp_path, 2, test)
+
+
+def test_reads_go_round_a_disk_that_is_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fetch, "_STALLED_S", 0.0)
+
+    async def test(made: list[Node]) -> None:
+        written = await made[0].write(blob(0), body(100_000), made)
+        with _stalled(made[0], monkeypatch) as waiting:
+            puts = asyncio.gather(*(made[0].put(blob(n + 1), b"x") for n in range(THREADS)))
+            await until(lambda: len(waiting) == THREADS)
+            assert await asyncio.wait_for(made[0].read(written, made), 10) == body(100_000)
+        await puts
+
+    run(tmp_path, 2, test)
+
+
+def test_a_cancelled_call_keeps_no_connection(tmp_path: Path) -> None:
+    """P18: a resync that is called off cancels sixteen at once."""
+
+    async def test(made: list[Node]) -> None:
+        asker, holder = made
+        asked = asyncio.Event()
+
+        async def slow(_: PeerExchange) -> None:
+            asked.set()
+            await asyncio.Event().wait()
+
+        async def call() -> None:
+            async with asker.peers.call(holder.address, "GET", "/slow"):
+                pass
+
+        holder.server.add_route("GET", "/slow", slow)
+        before = _opened()
+        await asker.peers.ping(holder.address)
+        task = asyncio.ensure_future(call())
+        await asked.wait()
+        task.cancel()
+
+        await until(lambda: _opened() <= before)
+
+    run(tmp_path, 2, test)
+
+
+def test_a_cancelled_open_keeps_no_descriptor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(made: list[Node]) -> None:
+        (node,) = made
+        await node.put(blob(1), body(2 * MIB))
+        name, disk = str(node.file(blob(1))), node.files._disk
+        plain, released = disk.open, threading.Event()
+
+        def slow_open(path: str) -> object:
+            file = plain(path)
+            released.wait(60)
+            return file
+
+        monkeypatch.setattr(disk, "open", slow_open)
+        task = asyncio.ensure_future(node.files.open(blob(1)))
+        await until(lambda: name in _opened())
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+        released.set()
+
+        await until(lambda: name not in _opened())
+
+    run(tmp_path, 1, test)
+
+
+def test_a_connection_that_asks_for_nothing_is_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P18: a member that lost its power closes none, and the port takes only so many."""
+    monkeypatch.setattr(peer, "_SILENT_S_MAX", 0.2)
+
+    async def test(made: list[Node]) -> None:
+        before = _opened()
+        with suppress(PeerUnreachable):  # a busy machine may take that long for the request
+            await made[0].peers.try_out(made[1].address)
+        await until(lambda: _opened() <= before)
+        monkeypatch.undo()
+        await made[0].peers.ping(made[1].address)
+
+    run(tmp_path, 2, test)
