@@ -5,7 +5,7 @@
     python3 scripts/check.py --list        the parts, with what each is for
 
 Needs nothing but Python 3.11+ and a package index: it makes its own environment from `requirements-dev.lock`.
-Four commands run at a time; what one prints appears when it has ended. Tests that break networks, disks and system
+Five commands run at a time; what one prints appears when it has ended. Tests that break networks, disks and system
 calls need root and some tools (installed where this runs as root on Debian); elsewhere they are skipped by name.
 """
 
@@ -25,11 +25,11 @@ from typing import IO
 from _environment import PYTHON, ROOT, install_debian_packages, run_inside, say
 from _host import StealTime
 
-# Two lanes prefer commands that compute, one for each of two cores; two those whose nodes mostly wait for a timeout.
-LANES = 4
-WAITING_LANES = (2, 3)
+# Two lanes prefer commands that compute, one for each of two cores; three those whose nodes mostly wait for a timeout.
+LANES = 5
+WAITING_LANES = (2, 3, 4)
 # A lane's test nodes take their ports here, so that two lanes never meet.
-LANE_PORTS = ("10000-15500", "15500-21000", "21000-27000", "27000-32700")
+LANE_PORTS = ("10000-14500", "14500-19000", "19000-23500", "23500-28000", "28000-32700")
 LIFE_SIGN_S = 30.0
 # Of a command; far above what a slow machine needs, for each test has its own time-out.
 HUNG_AFTER_S = 900
@@ -92,7 +92,7 @@ PARTS = (
         purpose="real code on virtual time: a minute of whole nodes, half a one of engines alone",
         commands=tuple(("SOS_SIM_SECONDS=30", *share) for share in _shares("sim")),
     ),
-    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 6), mostly_waits=True),
+    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 12), mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),)),
     Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove")),

@@ -103,8 +103,9 @@ class HolderReports:
             except NotYet as error:
                 # What can be told is; a comparison that rests on the rest fails, and tells it again. Kept here, it would
                 # fail every later report, too.
-                await self._propose(replace(command, owes_lost=False))
-                return str(error)
+                result = await self._propose(replace(command, owes_lost=False))
+                if not isinstance(result, Rejection):
+                    return str(error)
         except (Unavailable, OutcomeUnknown) as error:
             why = str(error)
         else:

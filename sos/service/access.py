@@ -7,6 +7,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
+from sos.catalog.environment import LmdbError
 from sos.catalog.model import Stored
 from sos.catalog.reader import ViewBehind
 from sos.catalog.views import View
@@ -289,7 +290,7 @@ class CatalogAccess:
         """Call it with each new state: a gateway that nobody asks would keep the disk space of a replaced catalog."""
         if state.generation > self._generation:
             self._generation = state.generation
-            with suppress(Unavailable):  # the next read tries again
+            with suppress(Unavailable, OSError, LmdbError):  # the next read tries again
                 self.peek(_nothing)
 
     def is_named(self, blob: BlobId) -> bool:

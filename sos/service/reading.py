@@ -170,7 +170,7 @@ class ObjectReader:
         try:
             for segment in segments[1:]:
                 # Known to be lost: unless bad copies have it, no answer begins.
-                if segment.blob is not None and not segment.holders:
+                if segment.blob is not None and not self._members.of(frozenset(segment.holders)):
                     await (await self._open_segment(segment, 0)).close()
             await stream.begin()
         except BaseException:

@@ -209,10 +209,9 @@ def test_a_wrong_cluster_key_is_refused_on_both_sides(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         stranger = cluster.nodes[2]
         stranger.environment["SOS_CLUSTER_KEY"] = "another-cluster-key-0123456789"
-        for node in cluster.nodes[:2]:
+        # One other is not enough to end it, so it is still there when that one dials.
+        for node in (cluster.nodes[0], stranger):
             cluster.start_node(node)
-        assert "key" in _refusal(cluster, stranger)
-        assert not stranger.data.exists(), "nothing written"
 
         def told() -> bool:
             status = cluster.nodes[0].status()
@@ -221,6 +220,11 @@ def test_a_wrong_cluster_key_is_refused_on_both_sides(tmp_path: Path) -> None:
             )
 
         cluster.wait(told, "n1 says that n3 has another key")
+        cluster.stop_node(stranger)
+        shutil.rmtree(stranger.data)
+        cluster.start_node(cluster.nodes[1])
+        assert "key" in _refusal(cluster, stranger)
+        assert not stranger.data.exists(), "nothing written"
 
 
 def test_damaged_and_foreign_directories_are_refused(tmp_path: Path) -> None:
