@@ -95,8 +95,8 @@ PARTS = (
     Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 12), mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),)),
-    Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove")),
-    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat")),
+    Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove", 3)),
+    Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat", 3)),
     Part(name="hostile", purpose="raw sockets and strangers", commands=_shares("hostile")),
     Part(name="property", purpose="hypothesis", commands=_shares("property")),
     Part(

@@ -1,6 +1,7 @@
 """When a leader hands over because of its own disk: too slow for long, full, or put back to an older state. Pure rules.
 
-It never ping-pongs: only a disk that is clearly better is handed to, and at most once a minute.
+It never ping-pongs: only a disk that is clearly better is handed to, and at most once a minute. A full leader does not
+wait for that: nobody can write while it leads.
 """
 
 from __future__ import annotations
@@ -72,8 +73,9 @@ class HandOver:
         elif self._old_since_s is None:
             self._old_since_s = now
         is_old_for_long = self._old_since_s is not None and now - self._old_since_s >= _OLD_FOR_S
-        rests = now - self._done_s < _REST_S or now - self._asked_s < _TRY_AGAIN_S
-        if rests or not (is_slow_for_long or own.is_full or is_old_for_long):
+        has_rested = now - self._done_s >= _REST_S
+        is_due = own.is_full or (has_rested and (is_slow_for_long or is_old_for_long))
+        if not is_due or now - self._asked_s < _TRY_AGAIN_S:
             return None
         better = [one for one in successors if _is_better(one.disk, own)]
         if not better:

@@ -105,6 +105,20 @@ def test_a_full_leader_hands_over_at_once_to_whom_has_room() -> None:
     assert HandOver(clock).choose(FULL, others[:1]) is None
 
 
+def test_a_full_leader_hands_over_also_if_it_did_so_a_moment_ago() -> None:
+    """Scenario 38: it takes no entries, so nobody could write for the rest of that minute."""
+    clock = ManualClock()
+    rules, others = (
+        HandOver(clock),
+        (Successor(node=N2, disk=DiskReport(sync_s=None, is_full=False)),),
+    )
+    assert rules.choose(FULL, others) == N2
+    rules.stepped_down()
+    clock.advance(6.0)
+
+    assert rules.choose(FULL, others) == N2
+
+
 def test_sync_times_tell_the_median_of_the_last_moments() -> None:
     """One hiccup is not a slow disk, and an idle journal says nothing."""
     clock = ManualClock()
