@@ -97,9 +97,8 @@ class SnapshotFetch:
         self._task: asyncio.Task[None] | None = None
         self._point: asyncio.Future[SnapshotPoint | None] | None = None
         self._fetches = 0
-        self._failures: Counter[NodeId] = (
-            Counter()
-        )  # by who led; a fetch counts as one until it was of use
+        # By who led; a fetch counts as one until it was of use.
+        self._failures: Counter[NodeId] = Counter()
         self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
         self._job_id: int | None = None
         self.installed: Callable[[], None] = lambda: None  # told after an installation

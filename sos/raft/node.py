@@ -368,9 +368,8 @@ class RaftNode:
         """
         decision = decide_install(self._log, self._core.commit_index(), point)
         if decision is InstallDecision.INSTALL and not self._has_entry_room():
-            return (
-                InstallDecision.IGNORE
-            )  # the journal begins a segment, and there is no way back by then
+            # The journal begins a segment, and there is no way back by then.
+            return InstallDecision.IGNORE
         if decision is InstallDecision.RAISE_COMMIT:
             self._following.told_commit(point.index)
         elif decision is InstallDecision.INSTALL:
