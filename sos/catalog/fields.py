@@ -37,7 +37,7 @@ ID_BYTES: Final = 16  # of blobs and requests
 # Bounds of what becomes part of an LMDB key (511 bytes) or a header; S3's own limits are the handlers'.
 _TEXT_MAX: Final = 64 * 1024
 _BUCKET_CHARACTERS_MAX: Final = 100
-_NUMBER_MAX: Final = (1 << 63) - 1
+NUMBER_MAX: Final = (1 << 63) - 1
 # More than S3 will ever take in one object. Counters have 64 bits, and apply must not fail: three blobs that claim
 # 2 ** 63 bytes overflowed them on every node.
 _BLOB_BYTES_MAX: Final = 1 << 46
@@ -81,7 +81,7 @@ def text_or_none(value: object) -> str | None:
 
 
 def number(value: object) -> int:
-    if type(value) is not int or not 0 <= value <= _NUMBER_MAX:
+    if type(value) is not int or not 0 <= value <= NUMBER_MAX:
         raise refuse("number")
     return value
 
@@ -265,7 +265,7 @@ def _texts_or_none(value: object) -> tuple[str, ...] | None:
 
 def _seconds_or_none(value: object) -> int | None:
     """Times of clients may lie before 1970."""
-    if value is not None and (type(value) is not int or abs(value) > _NUMBER_MAX):
+    if value is not None and (type(value) is not int or abs(value) > NUMBER_MAX):
         raise refuse("time")
     return value
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from sos.catalog.fields import items, number
+from sos.catalog.fields import NUMBER_MAX, items, number
 from sos.catalog.lifecycle import DAY_MS
 from sos.catalog.model import LockMode, ObjectLock
 from sos.packing import pack, unpack
@@ -26,7 +26,7 @@ class DefaultRetention(NamedTuple):
     def lock(self, lock: ObjectLock | None, written_ms: int) -> ObjectLock:
         """``lock`` with this retention."""
         until_ms = written_ms + (self.days + self.years * _YEAR_DAYS) * DAY_MS
-        return (lock or ObjectLock())._replace(mode=self.mode, until_ms=until_ms)
+        return (lock or ObjectLock())._replace(mode=self.mode, until_ms=min(until_ms, NUMBER_MAX))
 
 
 def is_locked(lock: ObjectLock | None, now_ms: int, *, bypasses: bool) -> bool:

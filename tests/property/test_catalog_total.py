@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -491,8 +492,11 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
         for index, group in enumerate(groups, 2)
     ]
 
-    with TemporaryDirectory() as directory:
-        store = CatalogStore.create(Path(directory) / "catalog", formation())
+    # Closed also after a failure: each takes address space, and shrinking makes hundreds.
+    with (
+        TemporaryDirectory() as directory,
+        closing(CatalogStore.create(Path(directory) / "catalog", formation())) as store,
+    ):
         answers = [store.apply([entry])[0] for entry in entries]
 
         with store.view() as view:
@@ -500,7 +504,6 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
             problems: list[tuple[str, str]] = []
             audit(view._transaction, lambda *what: problems.append(what), lambda _: None)
             assert problems == []
-        store.close()
     first_answers: dict[RequestId, bytes] = {}
     for group, answered in zip(groups, answers, strict=True):
         assert answered is not None

@@ -271,6 +271,16 @@ def test_a_bucket_keeps_its_lock_and_its_versions(bed: Bed) -> None:
     assert bed.do(past) is Rejection.RETENTION_IN_THE_PAST
 
 
+def test_a_default_ends_at_a_time_that_a_row_can_hold(bed: Bed) -> None:
+    """Whatever time a command names: a row that nobody can decode is damage on every node."""
+    last_ms = (1 << 63) - 1
+    bed.set_default(DefaultRetention(COMPLIANCE, 2, 0))
+
+    bed.do(replace(put("k"), modified_ms=last_ms))
+
+    assert bed.lock() == ObjectLock(COMPLIANCE, last_ms)
+
+
 def test_other_bytes_are_no_default() -> None:
     """Apply reads the document, and may not fail over it."""
     default = DefaultRetention(GOVERNANCE, 0, 3)
