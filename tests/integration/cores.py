@@ -111,7 +111,7 @@ class Cores:
 
     def __init__(self, directory: Path, *, count: int = 3, **test_settings: str) -> None:
         ports = free_ports(count, pairs=True)
-        others = free_ports(2 * count)
+        others = free_ports(2 * count, beside=ports)
         seeds = ",".join(f"n{i + 1}=127.0.0.1:{port}" for i, port in enumerate(ports))
         environment = {
             "SOS_CLUSTER_KEY": CLUSTER_KEY,

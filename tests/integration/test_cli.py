@@ -122,7 +122,7 @@ class _Demo:
     """A running `sos demo`; its output is read as it comes."""
 
     def __init__(self, *arguments: str) -> None:
-        ports = [free_ports(1)[0] for _ in range(2)]
+        ports = free_ports(2)
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-m", "sos", "demo"),
