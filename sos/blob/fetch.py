@@ -268,11 +268,12 @@ class BlobReader:
         """``None`` is this node. Members that do not answer probes come last; this disk first, unless it is behind."""
         others = [holder for holder in wanted.holders if holder.node != self._self_id]
         others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
-        sources: list[PeerAddress | None] = [*others]
-        if local:
-            awake = sum(not self._peers.is_suspect(holder.node) for holder in others)
-            sources.insert(awake if self._files.is_behind(_STALLED_S) else 0, None)
-        return sources
+        if not local:
+            return [*others]
+        if not self._files.is_behind(_STALLED_S):
+            return [None, *others]
+        awake = sum(not self._peers.is_suspect(holder.node) for holder in others)
+        return [*others[:awake], None, *others[awake:]]
 
     async def _from_bad_copies(self, wanted: _Wanted, index: int, stop: int) -> _Blocks:
         """Blocks from the first member that has a copy, good or bad, of which block ``index`` is sound, as far as that one goes."""

@@ -165,12 +165,13 @@ class ObjectReader:
         segments = await self._find_segments(manifest, start, stop)
         if segments is None:
             raise Corruption("the parts of the object are let go")
-        pinning = self._reader.pin(copies_of(segments, self._members.of))
-        stream = PartsStream(segments, self._open_segment, pinning)
+        copies = copies_of(segments, self._members.of)
+        lost = {blob for blob, holders in copies if not holders}
+        stream = PartsStream(segments, self._open_segment, self._reader.pin(copies))
         try:
             for segment in segments[1:]:
                 # Known to be lost: unless bad copies have it, no answer begins.
-                if segment.blob is not None and not self._members.of(frozenset(segment.holders)):
+                if segment.blob in lost:
                     await (await self._open_segment(segment, 0)).close()
             await stream.begin()
         except BaseException:
