@@ -36,6 +36,7 @@ from sos.blob.room import UploadRoom
 from sos.blob.threads import DiskThreads
 from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
+from sos.catalog.scanning import scan_running
 from sos.clock import Clock, IdSource, SystemIds, node_clock
 from sos.config import Config
 from sos.disk import Disk, SystemDisk, is_no_space
@@ -50,6 +51,7 @@ from sos.link.client import JobProgress
 from sos.link.path import LinkAddress
 from sos.link.protocol import Job
 from sos.memory_sizes import MemorySizes, sizes_for
+from sos.raft.quarantine import has_only_copy
 from sos.s3.app import S3App
 from sos.s3.checksums import new_hasher
 from sos.s3.gate import Gate
@@ -96,6 +98,7 @@ class Edges:
     disk: Disk
     open_reader: Callable[[Path], CatalogReader]  # raises Corruption
     verify_copy: Callable[[Path], Awaitable[None]]  # raises Unavailable
+    scan_catalog: Callable[[Path], Awaitable[None]]  # raises Corruption, Unavailable
     die: Callable[[FatalStop], None]  # called from any thread; does not return
 
 
@@ -216,6 +219,7 @@ async def _run(inheritance: Inheritance) -> None:
             disk=SystemDisk(),
             open_reader=CatalogReader,
             verify_copy=verify_in_child,
+            scan_catalog=scan_running,
             die=_die,
         )
         gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
@@ -402,6 +406,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         unlink_delay_s=gateway.config.test.unlink_delay_s,
         sweep_period_s=gateway.config.test.sweep_period_s,
         remove_unread=gateway.snapshots.remove_unread,
+        has_only_copy=lambda: has_only_copy(gateway.edges.disk, gateway.config.node.data),
     )
 
     scrub = _open_scrub(gateway, stack)
@@ -446,6 +451,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         files=gateway.files,
         checker=ReplicaChecker(str(blobs), threads, disk=gateway.edges.disk),
         on_lost=gateway.notices.lost,
+        scan_catalog=lambda: gateway.edges.scan_catalog(blobs.with_name("catalog")),
         self_id=gateway.self_id,
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,

@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from enum import Enum
+from pathlib import Path
 from types import FrameType
 from typing import Final
 
@@ -41,6 +42,7 @@ from sos.fork import Process, can_fork, fork_main
 from sos.inherit import prepare
 from sos.limits import DRAIN_S_MAX, LISTEN_BACKLOG
 from sos.output import make_lossy
+from sos.suspicion import CRASH_CODES, suspect
 
 _CORE_STOP_S: Final = 2.0  # of the drain: hand the leadership over, close the catalog
 _KILL_S: Final = 0.5  # of the drain: what SIGKILL takes
@@ -320,6 +322,7 @@ class Node:
             if code is None:
                 continue
             del self._gateways[number]
+            self._note_crash(f"gateway {number}", code)
             if self.phase is not NodePhase.RUNNING:
                 if code == EXIT_DISK:  # a request that was drained met it: the next start must know
                     self.exit_code = self.exit_code or code
@@ -334,8 +337,17 @@ class Node:
             wait = _GATEWAY_BACKOFF_S[min(failures, len(_GATEWAY_BACKOFF_S) - 1)]
             self._restarts[number] = now + wait
 
+    def _note_crash(self, who: str, code: int) -> None:
+        if code in CRASH_CODES:
+            name = signal.Signals(-code).name
+            sys.stderr.write(
+                f"sos: {who} of {self.config.node.name} died of {name}: all of the catalog is read, for damage would explain that\n"
+            )
+            suspect(Path(self.config.node.data, "catalog"))
+
     def _core_ended(self, code: int) -> None:
         """The node ends with its core: gateways without one could only refuse."""
+        self._note_crash("the core", code)
         for child in self._gateways.values():
             child.process.kill()
         for child in self._gateways.values():

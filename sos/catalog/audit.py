@@ -15,7 +15,8 @@ from sos.catalog import keys, records, upload_records
 from sos.catalog.environment import Transaction
 from sos.catalog.keys import PIECE
 from sos.catalog.model import BlobId, NodeId, UploadId
-from sos.catalog.records import SUM_MODULUS, State, record_hash, unseal
+from sos.catalog.records import SUM_MODULUS, State, record_hash
+from sos.catalog.seeking import check_row
 from sos.catalog.views import RowReader
 from sos.errors import Corruption
 from sos.packing import PackingError
@@ -69,7 +70,7 @@ def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) 
         if number % _PROGRESS_ROWS == 0:
             on_rows(number)
         try:
-            unseal(row_key, value)
+            check_row(transaction, row_key, value)
             if row_key == keys.STATE_KEY:
                 state = records.decode_state(row_key, value)
                 continue
@@ -148,7 +149,7 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         upload_records.decode_upload(row_key, value)
         totals.uploads += 1
     elif table in (keys.UPLOADS_OF, keys.UPLOADS_OF_DEEP):
-        if not _is_pointer(row_key, keys.UPLOADS_OF):
+        if not is_pointer(row_key, keys.UPLOADS_OF):
             uploads = upload_records.decode_uploads_of(row_key, value)
             totals.uploads_of_keys += len(uploads)
             if any(transaction.get(keys.upload_key(upload)) is None for upload in uploads):
@@ -187,7 +188,7 @@ def _take_reference(
     return ""
 
 
-def _is_pointer(row_key: bytes, root: bytes) -> bool:
+def is_pointer(row_key: bytes, root: bytes) -> bool:
     """Whether a row of a tree leads to a deeper node."""
     node_bytes = 8 if row_key.startswith(root) else keys.NODE_BYTES
     return len(row_key) - keys.PREFIX_BYTES - node_bytes > PIECE
@@ -195,7 +196,7 @@ def _is_pointer(row_key: bytes, root: bytes) -> bool:
 
 def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
     is_current = not row_key.startswith(keys.VERSION)
-    if is_current and _is_pointer(row_key, keys.OBJECT):
+    if is_current and is_pointer(row_key, keys.OBJECT):
         records.decode_pointer(row_key, value)
         return ""
     record = records.decode_object(row_key, value)

@@ -5,7 +5,6 @@ Whatever varies between nodes (time, ids, random) is decided before a command is
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from enum import Enum
 from typing import Final, NamedTuple, NewType
 
@@ -209,17 +208,6 @@ class BlobRecord:
     reference_count: int
     inline: bool
     holders: tuple[NodeId, ...] = ()
-
-    def held_by(self, holders: Iterable[NodeId]) -> BlobRecord:
-        """The same with other holders; ``dataclasses.replace`` was a fifth of a report of copies."""
-        return BlobRecord(
-            blob=self.blob,
-            size_bytes=self.size_bytes,
-            crc64=self.crc64,
-            reference_count=self.reference_count,
-            inline=self.inline,
-            holders=tuple(sorted(holders)),
-        )
 
 
 @value()

@@ -11,7 +11,8 @@ from typing import Final
 from sos.catalog.answers import KeyPage
 from sos.catalog.environment import Transaction
 from sos.catalog.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
-from sos.catalog.records import decode_listed, is_marker_row
+from sos.catalog.records import decode_listed, is_marker_row, unseal
+from sos.catalog.seeking import rows_of
 
 _MARKERS_MAX: Final = 5_000  # stepped over by one page: 8 ms of the loop of a gateway
 
@@ -23,22 +24,38 @@ def rows_from(
     return _walk(transaction, tree, bucket_id, root_node(bucket_id, tree), b"", target)
 
 
+def rows_under(
+    transaction: Transaction, bucket_id: int, prefix: bytes, target: bytes, tree: Tree = OBJECTS
+) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """The same while keys begin with ``prefix``. Raises: Corruption: a damaged key must not end a listing."""
+    for row in rows_from(transaction, bucket_id, target, tree):
+        if not row[0].startswith(prefix):
+            unseal(row[1], row[2])
+            return
+        yield row
+
+
+def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: bytes) -> bytes | None:
+    """The one that holds the key of ``row``, if any does; ``delimiter`` is not empty. Raises: Corruption."""
+    key, row_key, value = row
+    end = key.find(delimiter, len(prefix))
+    if end < 0:
+        return None
+    unseal(row_key, value)
+    return key[: end + len(delimiter)]
+
+
 def _walk(
     transaction: Transaction, tree: Tree, bucket_id: int, node: bytes, lead: bytes, rest: bytes
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
     """The rows of one node and, depth first, of those it points to; ``lead`` is the key up to this node."""
-    cursor = transaction.cursor()
-    # After a set_range that finds nothing, iteration would start at the first key of all: a pager without end.
-    if not cursor.set_range(seek_key(node, rest)):
-        return
     node_bytes = len(node)
-    for row_key, value in cursor.iternext(keys=True, values=True):
-        if not row_key.startswith(node):
-            return
+    for row_key, value in rows_of(transaction, node, seek_key(node, rest)):
         piece = row_key[node_bytes:]
         if len(piece) <= PIECE:
             yield lead + piece, row_key, value
             continue
+        unseal(row_key, value)
         below = lead + piece[:PIECE]
         in_target = rest.startswith(piece[:PIECE])
         yield from _walk(
@@ -79,13 +96,12 @@ def list_keys(
     left = limit
     markers_left = _MARKERS_MAX
     while target is not None:
-        rows = rows_from(transaction, bucket_id, target)
+        rows = rows_under(transaction, bucket_id, start, target)
         target = None
         for row in rows:
             key = row[0]
-            if not key.startswith(start):
-                break
             if is_marker_row(row[2]):
+                unseal(row[1], row[2])
                 markers_left -= 1
                 if markers_left < 0 and (ends_inside or not cut or key.find(cut, len(start)) < 0):
                     last = key
@@ -96,8 +112,7 @@ def list_keys(
                 truncated = True
                 break
             left -= 1
-            if cut and (end := key.find(cut, len(start))) >= 0:
-                last = key[: end + len(cut)]
+            if cut and (last := common_prefix(row, start, cut)) is not None:
                 common_prefixes.append(last.decode())
                 target = successor(last)
                 break

@@ -1,19 +1,23 @@
 """Opens a catalog for the first time after a start: ``python -m sos.catalog.probe DIR``, in a child process.
-With ``--copy FILE``: reads a copy that came from another node, every record of it.
+With ``--copy FILE``: reads a copy that came from another node, every record of it. With ``--running DIR``: the
+same of a catalog that its core writes meanwhile.
 
 LMDB has no checksums of its own: on damaged pages it may abort or die of SIGBUS. A child that ends by a signal,
 or with ``EXIT_DAMAGE``, means that the catalog is damaged; one line on standard error says what was found. It
 reads what every start needs and the first row of every table, begins a write to read the list of free pages, and up to
-``SCANNED_BYTES_MAX`` adds up every record: where a page of keys is damaged, rows are missing that nobody would miss.
+``SCANNED_BYTES_MAX``, or where it is suspect, adds up every record:
+where a page of keys is damaged, rows are missing that nobody would miss.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from sos import suspicion
 from sos.catalog import keys
 from sos.catalog.environment import (
     DATA_FILE,
@@ -21,10 +25,12 @@ from sos.catalog.environment import (
     begin,
     check_length,
     generation_directory,
+    meaning_of,
     open_writer,
     read_pointer,
 )
 from sos.catalog.model import NodeId
+from sos.catalog.reader import CatalogReader
 from sos.catalog.store import check_format, check_sum, verify_snapshot
 from sos.catalog.views import View
 from sos.errors import EXIT_DAMAGE, Corruption, MadeByNewer
@@ -50,6 +56,8 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
                 view.check_ends()
                 if (path / DATA_FILE).stat().st_size <= SCANNED_BYTES_MAX:
                     check_sum(view, path)
+                elif suspicion.is_suspect(Path(directory)):
+                    _check_suspect(view, path)
                 listed = tuple(member.node for member in view.members())
             transaction = begin(environment, write=True)
             transaction.put(keys.META + b"probe", b"")
@@ -58,7 +66,28 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
             environment.close()
     except LmdbError as error:
         raise Corruption(f"{path}: {error}") from error
+    suspicion.clear(Path(directory))
     return listed
+
+
+def _check_suspect(view: View, path: Path) -> None:
+    """Raises: Corruption, with the last way out for whoever has nothing else."""
+    try:
+        check_sum(view, path)
+    except Corruption as error:
+        mark = path.with_name(suspicion.MARK_NAME)
+        raise Corruption(
+            f"{error} (without {mark} it starts, until it meets this again)"
+        ) from error
+
+
+def check_running(directory: Path) -> None:
+    """Every record of one moment, and their sum. Raises: Corruption, Unavailable, LmdbError."""
+    try:
+        with closing(CatalogReader(directory)) as reader, reader.view() as view:
+            check_sum(view, directory)
+    except LmdbError as error:
+        raise meaning_of(error) or error from None
 
 
 def main() -> int:
@@ -68,10 +97,14 @@ def main() -> int:
             case ["--copy", file]:
                 os.nice(10)  # minutes for a large one; requests go first
                 verify_snapshot(file)
+            case ["--running", directory]:
+                check_running(Path(directory))
             case [directory]:
                 probe(directory)
             case _:
-                sys.stderr.write("usage: python -m sos.catalog.probe DIR | --copy FILE\n")
+                sys.stderr.write(
+                    "usage: python -m sos.catalog.probe DIR | --copy FILE | --running DIR\n"
+                )
                 return EXIT_DAMAGE
     except MadeByNewer as error:
         sys.stderr.write(f"{error}\n")

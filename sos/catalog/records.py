@@ -8,6 +8,7 @@ shape its writer gave it; one that has not comes from a newer version or a bug a
 from __future__ import annotations
 
 import struct
+from bisect import insort
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -332,6 +333,16 @@ def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
         inline=False,
         holders=tuple(holders),
     )
+
+
+def with_holder(row_key: bytes, value: bytes, node: NodeId) -> tuple[bytes, int] | None:
+    """The body of a blob's row with one more holder, and the blob's size; None if ``node`` is one. Raises: Corruption."""
+    fields = unseal_fields(row_key, value, 35, 4)
+    _, _, size_bytes, _, _, holders = fields
+    if node in holders:
+        return None
+    insort(holders, node)
+    return pack(fields), size_bytes
 
 
 _PAGE_BYTES: Final = 4096  # where it is another one, the rows are the same, and only longer

@@ -22,6 +22,7 @@ from sos.catalog.environment import (
     copy_environment,
     generation_directory,
     make_generation,
+    meaning_of,
     open_copy,
     open_writer,
     read_pointer,
@@ -183,7 +184,9 @@ class CatalogStore:
         try:
             yield
         except (LmdbError, OSError) as error:
-            raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
+            is_damage = isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption)
+            code = EXIT_DAMAGE if is_damage else EXIT_DISK
+            raise FatalStop(f"catalog: {error}", exit_code=code) from error
         except Corruption as error:
             raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
         except (AssertionError, PackingError) as error:

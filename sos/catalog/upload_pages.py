@@ -6,7 +6,7 @@ from sos.catalog.answers import UploadPage
 from sos.catalog.environment import Transaction
 from sos.catalog.keys import UPLOADS, successor, upload_key
 from sos.catalog.model import UploadId, UploadRecord
-from sos.catalog.pages import rows_from
+from sos.catalog.pages import common_prefix, rows_under
 from sos.catalog.upload_records import decode_upload, decode_uploads_of
 
 
@@ -25,14 +25,11 @@ def list_uploads(
     start, cut, after = prefix.encode(), delimiter.encode(), after_key.encode()
     target: bytes | None = max(start, after)
     while target is not None and not page.truncated:
-        rows = rows_from(transaction, bucket_id, target, UPLOADS)
+        rows = rows_under(transaction, bucket_id, start, target, UPLOADS)
         target = None
-        for key, row_key, value in rows:
-            if not key.startswith(start):
-                break
-            end = key.find(cut, len(start)) if cut else -1
-            if end >= 0:
-                common = key[: end + len(cut)]
+        for row in rows:
+            key, row_key, value = row
+            if cut and (common := common_prefix(row, start, cut)) is not None:
                 if common > after:
                     page.add_prefix(common.decode())
                 target = successor(common)

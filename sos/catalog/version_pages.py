@@ -12,8 +12,9 @@ from sos.catalog import keys
 from sos.catalog.answers import ListedObject, VersionPage, VersionPosition
 from sos.catalog.environment import Transaction
 from sos.catalog.model import NULL_VERSION
-from sos.catalog.pages import first_target, rows_from
+from sos.catalog.pages import common_prefix, first_target, rows_under
 from sos.catalog.records import decode_listed, decode_object
+from sos.catalog.seeking import rows_of
 
 __all__ = ["list_versions"]
 
@@ -40,16 +41,12 @@ def list_versions(
             _rest_of_key(transaction, bucket_id, after, page)
     target = first_target(start, cut, after.key.encode() if after is not None else b"")
     while target is not None and not page.is_full():
-        rows = rows_from(transaction, bucket_id, target)
+        rows = rows_under(transaction, bucket_id, start, target)
         target = None
         block: list[_Row] = []
         common: bytes | None = None
         for row in rows:
-            key = row[0]
-            if not key.startswith(start):
-                break
-            if cut and (end := key.find(cut, len(start))) >= 0:
-                common = key[: end + len(cut)]
+            if cut and (common := common_prefix(row, start, cut)) is not None:
                 break
             block.append(row)
             if len(block) > page.room():
@@ -90,13 +87,7 @@ def _older_rows(
     transaction: Transaction, bucket_id: int, key: bytes, below: int
 ) -> Iterator[tuple[bytes, bytes]]:
     table = keys.version_prefix(bucket_id, key)
-    cursor = transaction.cursor()
-    if not cursor.set_range(keys.version_key(bucket_id, key, below - 1)):
-        return
-    for row_key, value in cursor.iternext(keys=True, values=True):
-        if not row_key.startswith(table):
-            return
-        yield row_key, value
+    return rows_of(transaction, table, keys.version_key(bucket_id, key, below - 1))
 
 
 def _rest_of_key(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Set
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import Final, TypeVar
 
@@ -49,6 +50,7 @@ from sos.catalog.model import (
 )
 from sos.catalog.pages import list_keys, rows_from
 from sos.catalog.records import SUM_MODULUS, State, record_hash, unseal
+from sos.catalog.seeking import check_absent, check_row, rows_of
 from sos.catalog.upload_pages import list_uploads
 from sos.catalog.version_pages import list_versions
 from sos.errors import Corruption
@@ -69,6 +71,14 @@ class RowReader:
 
     def _row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
         value = self._get(row_key)
+        if value is None:
+            check_absent(self._transaction, row_key)
+            return None
+        return decode(row_key, value)
+
+    def _new_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
+        """As ``_row``, under an id that each write finds absent: no answer to a client rests on that alone."""
+        value = self._get(row_key)
         return None if value is None else decode(row_key, value)
 
     def _need(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value:
@@ -83,14 +93,7 @@ class RowReader:
 
     def _rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """(database key, value) of a table from ``start`` on."""
-        cursor = self._transaction.cursor()
-        # After a set_range that finds nothing, iteration would start at the first key of all.
-        if not cursor.set_range(start):
-            return
-        for row_key, value in cursor.iternext(keys=True, values=True):
-            if not row_key.startswith(table):
-                return
-            yield row_key, value
+        return rows_of(self._transaction, table, start)
 
     def bucket(self, name: str) -> BucketRecord | None:
         """The bucket of this name."""
@@ -176,7 +179,7 @@ class RowReader:
 
     def blob(self, blob: BlobId) -> BlobRecord | None:
         """A counted blob of either kind."""
-        record = self._row(keys.blob_key(blob), records.decode_blob)
+        record = self._new_row(keys.blob_key(blob), records.decode_blob)
         if record is not None:
             return record
         row = self.inline_row(blob)
@@ -186,6 +189,10 @@ class RowReader:
         return BlobRecord(
             blob=blob, size_bytes=len(data), crc64=b"", reference_count=count, inline=True
         )
+
+    def has_blob_file(self, blob: BlobId) -> bool:
+        """Whether ``blob`` is counted, and lies in files. The row is not read."""
+        return self._get(keys.blob_key(blob)) is not None
 
     def inline_body(self, blob: BlobId) -> bytes | None:
         """The bytes of an inline blob."""
@@ -208,13 +215,12 @@ class RowReader:
 
     def was_forgotten(self, blob: BlobId) -> bool:
         """Whether a blob in files was forgotten; known while the sweep floor lies below its id."""
-        return self._row(keys.tombstone_key(blob), records.decode_tombstone) is not None
+        return self._new_row(keys.tombstone_key(blob), records.decode_tombstone) is not None
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """The access key with this id, also a revoked one."""
-        row_key = keys.access_key_key(access_key)
-        value = self._get(row_key)
-        return None if value is None else records.decode_access_key(access_key, row_key, value)
+        decode = partial(records.decode_access_key, access_key)
+        return self._row(keys.access_key_key(access_key), decode)
 
     def account(self, number: str) -> AccountRecord | None:
         """The account with this number (``account_number``); the root account has no record."""
@@ -254,7 +260,7 @@ class RowReader:
 
     def stored_result(self, request_id: RequestId) -> bytes | None:
         """The encoded result that is remembered under a request id."""
-        remembered = self._row(keys.request_key(request_id), records.decode_number_and_bytes)
+        remembered = self._new_row(keys.request_key(request_id), records.decode_number_and_bytes)
         return None if remembered is None else remembered[1]
 
 
@@ -540,7 +546,7 @@ class View(RowReader):
         size_bytes = 0
         start = after + b"\x00"
         for number, (row_key, value) in enumerate(self._rows(b"", start), 1):
-            unseal(row_key, value)
+            check_row(self._transaction, row_key, value)
             size_bytes += len(row_key) + len(value)
             if number == limit:
                 return row_key, size_bytes
@@ -550,7 +556,7 @@ class View(RowReader):
         """The record sum as the rows really give it: reads and checks every row. For ``verify`` and tests at rest."""
         total = 0
         for row_key, value in self._rows(b"", b"\x00"):
-            unseal(row_key, value)
+            check_row(self._transaction, row_key, value)
             if row_key != keys.STATE_KEY:
                 total += record_hash(value)
         return total % SUM_MODULUS

@@ -127,7 +127,10 @@ class RowWriter(RowReader):
 
     def _replace(self, row_key: bytes, body: bytes) -> None:
         """Write a row that may be there."""
-        before = self._get(row_key)
+        self._overwrite(row_key, self._get(row_key), body)
+
+    def _overwrite(self, row_key: bytes, before: bytes | None, body: bytes) -> None:
+        """Write a row in place of its value ``before``."""
         if before is not None:
             self._sum -= record_hash(before)
         hash_number = checksum(row_key, body)
@@ -250,6 +253,24 @@ class RowWriter(RowReader):
 
     def _replace_blob(self, write: writes.ReplaceBlob) -> None:
         self._replace(keys.blob_key(write.record.blob), records.encode_blob(write.record))
+
+    def _add_holder(self, write: writes.AddHolder) -> None:
+        """Without a record and a count for each blob: clients of all members wait for a report (docs/decisions/0054)."""
+        node, owed = write.node, keys.owed_prefix(write.node)
+        settled = settled_bytes = 0
+        for blob in write.blobs:
+            row_key = keys.blob_key(blob)
+            before = self._get(row_key)
+            if before is None or (held := records.with_holder(row_key, before, node)) is None:
+                continue
+            body, size_bytes = held
+            self._overwrite(row_key, before, body)
+            if (value := self._take(owed + blob)) is not None:
+                records.unseal(owed + blob, value)
+                settled += 1
+                settled_bytes += size_bytes
+        if settled and node not in self._dropping:
+            self._count_owed(node, -settled, -settled_bytes)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
         record, state = write.record, self.state
@@ -398,6 +419,7 @@ class RowWriter(RowReader):
         writes.RemoveInline: _remove_inline,
         writes.AddBlob: _add_blob,
         writes.ReplaceBlob: _replace_blob,
+        writes.AddHolder: _add_holder,
         writes.ForgetBlob: _forget_blob,
         writes.AddOwed: _add_owed,
         writes.RemoveOwed: _remove_owed,

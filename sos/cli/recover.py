@@ -110,6 +110,15 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
             f"MAY BE LOST: what was acknowledged after entry {survey.lacks_after}, the last one here that can be used, unless another "
             "survivor has it"
         )
+    if salvage is not None and salvage.bodies_lost:
+        losses.append(
+            f"LOST: the bytes of {salvage.bodies_lost} small objects or parts. They stay in listings, a GET is an error, and "
+            "`sos scrub` names them. If another member has a sound catalog, recover there instead"
+        )
+    if salvage is not None and not salvage.adds_up:
+        losses.append(
+            "MAY BE LOST: a change of an access key, a policy or a lock, for the records that are left do not add up: look at them"
+        )
     if plan.blobs_left_out:
         losses.append(
             f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts, of which this directory knows no copy on a survivor: "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from sos.catalog.model import NodeId
@@ -12,7 +12,9 @@ from sos.core.change_words import Action, BadChange, Change, ChangeAnswer, Chang
 from sos.core.changes import Changes
 from sos.core.messages import AppKind, AppRefused, known_fields
 from sos.packing import pack
-from sos.raft.dialing import Resolver, is_answered
+from sos.raft.asking import UNTOLD
+from sos.raft.dialing import Resolved, Resolver
+from sos.raft.members import MemberList
 from sos.settings import parse_address
 
 _ANSWER_S_MAX: Final = 5.0  # a barrier may wait for an election
@@ -53,12 +55,13 @@ class ChangeRequests:
         situation: Callable[[], Situation],
         removed: Callable[[], NodeId | None],
         told_leader: Callable[[], NodeId | None] = lambda: None,
-        running: Callable[[], Mapping[str, str]] = dict,
+        running: Callable[[], MemberList],
+        who_answers: Callable[[Resolved], Awaitable[str | None]],
     ) -> None:
         """``removed``: this node's own id once it was removed: it has no leader that could say so.
 
         ``told_leader``: who says that it leads, for a node that is no member: nobody sends it the log.
-        ``running``: the address in the list, by name, of each member that this node hears.
+        ``running``: the members that this node hears. ``who_answers``: as ``NodeTransport.who_answers``.
         """
         self._raft = raft
         self._changes = changes
@@ -67,13 +70,14 @@ class ChangeRequests:
         self._removed = removed
         self._told_leader = told_leader
         self._running = running
+        self._who_answers = who_answers
         self._waiting: dict[int, Answered] = {}
         self._count = 0
 
     async def ask(self, document: object) -> dict[str, Any]:
         """What the leader says of a change, as the admin listener tells it. Raises: ValueError."""
         change = parse_change(document)
-        answer = self._own_end(change) or await _nowhere(change, self._running().get(change.name))
+        answer = self._own_end(change) or await self._nowhere(change)
         answer = answer or await self._ask_leader(change)
         answer = (
             self._own_end(change) or answer
@@ -99,6 +103,39 @@ class ChangeRequests:
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None
         return ChangeAnswer(state=ChangeState.DONE, reason=f"{change.name} is no member")
+
+    async def _nowhere(self, change: Change) -> ChangeAnswer | None:
+        """A refusal, where a member would move to a host without an address. Who is added is dialed, and that tells it."""
+        if change.action is not Action.MOVE:
+            return None
+        address = parse_address(change.address)
+        reason: str | None
+        try:
+            async with asyncio.timeout(_LOOK_UP_S_MAX):
+                found = await Resolver(address.host, address.port).addresses(
+                    asyncio.get_running_loop()
+                )
+        except TimeoutError:
+            reason = f"{address.host} has no address: nobody answered within {_LOOK_UP_S_MAX:.0f} s"
+        except OSError as error:
+            reason = str(error)
+        else:
+            reason = await self._not_there(change, found)
+        return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
+
+    async def _not_there(self, change: Change, found: Resolved) -> str | None:
+        """One that runs must answer there: the others would send it no blob any more. Of one that does not, nobody can tell."""
+        member = next((one for one in self._running().members if one.name == change.name), None)
+        if member is None or member.address == change.address:
+            return None
+        node = await self._who_answers(found)
+        if node in (member.node, UNTOLD):
+            return None
+        who = "nothing" if node is None else node or "something that is no node of this cluster"
+        return (
+            f"{change.name} runs, and {who} answers at {change.address}: correct the address, or first start "
+            f"{change.name} again with --listen {change.address}"
+        )
 
     async def _ask_leader(self, change: Change) -> ChangeAnswer:
         if len(self._waiting) >= _WAITING_MAX:
@@ -157,31 +194,6 @@ class ChangeRequests:
 
     def _send(self, peer: NodeId, payload: bytes) -> None:
         self._raft.send_app(peer, payload)
-
-
-async def _nowhere(change: Change, runs_at: str | None) -> ChangeAnswer | None:
-    """A refusal, where a member would move to a host without an address. Who is added is dialed, and that tells it.
-
-    One that runs must answer there: the others would send it no blob any more. Of one that does not, nobody can tell.
-    """
-    if change.action is not Action.MOVE:
-        return None
-    address = parse_address(change.address)
-    reason: str | None = None
-    try:
-        async with asyncio.timeout(_LOOK_UP_S_MAX):
-            found = await Resolver(address.host, address.port).addresses(asyncio.get_running_loop())
-    except TimeoutError:
-        reason = f"{address.host} has no address: nobody answered within {_LOOK_UP_S_MAX:.0f} s"
-    except OSError as error:
-        reason = str(error)
-    else:
-        if runs_at not in (None, change.address) and not await is_answered(found):
-            reason = (
-                f"{change.name} runs, and nothing answers at {change.address}: correct the address, or first start "
-                f"{change.name} again with --listen {change.address}"
-            )
-    return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
 
 
 # --- on the wire --------------------------------------------------------------------------------------

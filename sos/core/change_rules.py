@@ -26,6 +26,7 @@ from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
 _GONE_S: Final = 60.0  # without a word: more than a restart
+_IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, mend that, or stop it"
 _COMES_BACK: Final = "lost its disk, and started again it comes back by itself"
 
 
@@ -125,7 +126,7 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     member = member_of(situation, name)
     if member is None:
         if any(one.name == name and one.asks for one in situation.newcomers.values()):
-            return _working(f"{name} is being admitted again; it is removed after that")
+            return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
         if any(removal.node.partition("@")[0] == name for removal in situation.removals):
             return _done(f"{name} is no member{_two_left(situation)}")
         # A list without it may be in force before its removal is in the catalog.
@@ -146,9 +147,7 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
         if comes_back(one.name, situation) and member_of(situation, one.name) is None
     ]
     if healing:  # counted in no list now: without this member the others could be one disk
-        text = (
-            f"{healing[0]} lost its disk and is being admitted again; {name} is removed after that"
-        )
+        text = f"{healing[0]} lost its disk and is being admitted again; {name} is removed after that{_IF_STUCK}"
         return _working(text, Wait(reason=text))
     if situation.leader == member.node:
         return _hand_over(member, rest, situation)
@@ -220,11 +219,10 @@ def _may_hold_more(member: Member, rest: MemberList, situation: Situation) -> bo
     """Who is leaving is not compared any more, and a copy that the catalog does not know of would go with it."""
     is_compared = member.node in situation.blobs_owed
     is_here = member.node in situation.connected
-    return (
-        is_here
-        and not is_compared
-        and any(situation.blobs_owed.get(NodeId(node)) for node in rest.nodes)
-    )
+    owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
+    # A new leader has compared nobody.
+    is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
+    return is_here and not is_compared and (any(owed) or is_unknown)
 
 
 def _hand_over(leader: Member, rest: MemberList, situation: Situation) -> Verdict:
@@ -318,7 +316,7 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
     if added.answer.state is ChangeState.REFUSED:
         return added
     if added.answer.state is ChangeState.WORKING:
-        is_gone = old is not None and _is_gone(old, change.lost, situation)
+        is_gone = old is not None and (old.leaving or _is_gone(old, change.lost, situation))
         return removal if is_gone and new is not None and removal.step is not None else added
     if removal.answer.state is ChangeState.DONE:
         lost = "" if new is None else _lost(NodeId(new.node), situation)
@@ -368,7 +366,7 @@ def _judge_removal(change: Change, situation: Situation) -> Verdict:
     if member_of(situation, name) is not None or not comes_back(name, situation):
         return verdict
     if any(one.name == name for one in situation.newcomers.values()):
-        return _working(f"{name} is being admitted again; it is removed after that")
+        return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
     if verdict.answer.state is not ChangeState.DONE:
         return verdict
     return _done(f"{name} is no member; it {_COMES_BACK}")

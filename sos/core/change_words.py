@@ -76,7 +76,7 @@ def parse_change(document: object) -> Change:
     if not all(isinstance(text, str) and len(text) <= _TEXT_CHARS_MAX for text in texts.values()):
         raise BadChange("action, name, address and new are texts")
     lost = fields.get("lost", 0)
-    if type(lost) is not int or lost < 0:
+    if type(lost) is not int or not 0 <= lost < 1 << 63:
         raise BadChange("lost is a number of blobs")
     try:
         action = Action(texts["action"])

@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from sos.catalog.answers import Rejection, Result
+from sos.catalog.answers import Done, Rejection, Result
 from sos.catalog.commands import Command, ReportHolders
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import NotYet, OutcomeUnknown, Unavailable
@@ -37,16 +37,19 @@ class HolderReports:
         boot: int,
         are_counted: Callable[[Sequence[BlobId]], bool],
         on_doubt: Callable[[], None],
+        last_sequence: Callable[[], int],
     ) -> None:
         """``are_counted``: whether the catalog has each of these blobs among what this node holds or owes.
 
-        ``on_doubt``: more waits than can be kept; only a full comparison knows it all then.
+        ``on_doubt``: more waits than can be kept; only a full comparison knows it all then. ``last_sequence``: of this
+        node's newest report in the catalog.
         """
         self._propose = propose
         self._node = node
         self._sequence = boot << _COUNTER_BITS
         self._are_counted = are_counted
         self._on_doubt = on_doubt
+        self._last_sequence = last_sequence
         self._news: dict[BlobId, bool] = {}  # blob -> has it now; the newest word counts
         self._answers: list[Answered] = []
         self._task: asyncio.Task[None] | None = None
@@ -88,6 +91,9 @@ class HolderReports:
         """Why the report is not, or not certainly, in the catalog; None: it is. What may be missing there is kept."""
         if not batch:
             return None
+        if (last := self._last_sequence()) > self._sequence:
+            # A directory from a backup counts its starts again: go on as a start after the one that reported last.
+            self._sequence = ((last >> _COUNTER_BITS) + 1) << _COUNTER_BITS
         self._sequence += 1
         lost = tuple(blob for blob, has in batch.items() if not has)
         command = ReportHolders(
@@ -109,9 +115,13 @@ class HolderReports:
         except (Unavailable, OutcomeUnknown) as error:
             why = str(error)
         else:
-            if not isinstance(result, Rejection):
+            if result == Done():
                 return None
-            why = result.name
+            why = (
+                result.name
+                if isinstance(result, Rejection)
+                else "a report of a later start came first"
+            )
         for blob, has in batch.items():
             self._news.setdefault(blob, has)
         return why

@@ -48,6 +48,7 @@ from sos.link.server import Connection, LinkServer
 from sos.raft.api import RaftSettings
 from sos.raft.identity import Formed, Identity
 from sos.raft.journal import FileJournal
+from sos.raft.members import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.node import RaftNode
 from sos.raft.transport import NodeTransport
@@ -150,6 +151,7 @@ class Member:
             boot=identity.boot,
             are_counted=self._are_counted,
             on_doubt=self._raise_doubt,
+            last_sequence=self._last_report,
         )
         self.jobs = Jobs(link)
         self.catch_up = CatchUp(clock=clock, start_job=self.jobs.start, cancel_job=self.jobs.cancel)
@@ -213,7 +215,8 @@ class Member:
             situation=self.driver.situation,
             removed=lambda: self.node if self._is_removed else None,
             told_leader=self.peers.teller,
-            running=self._running_at,
+            running=self._running,
+            who_answers=transport.who_answers,
         )
         self._list = self.raft.members  # as it was last followed
         self._rounds = Rounds(
@@ -420,6 +423,10 @@ class Member:
         with self.store.view() as view:
             return all(view.is_counted(self.node, blob) for blob in blobs)
 
+    def _last_report(self) -> int:
+        with self.store.view() as view:
+            return view.report_sequence(self.node)
+
     def _raise_doubt(self) -> None:
         self.doubt += 1
 
@@ -443,9 +450,11 @@ class Member:
         """Peers with an open connection."""
         return self._transport.connected()
 
-    def _running_at(self) -> dict[str, str]:
+    def _running(self) -> MemberList:
         here = {self.node, *self.connected()}
-        return {row.name: row.address for row in self.raft.members.members if row.node in here}
+        return MemberList(
+            members=tuple(row for row in self.raft.members.members if row.node in here)
+        )
 
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
         """A command of the core's own. Raises: Unavailable, OutcomeUnknown."""

@@ -7,6 +7,7 @@ import os
 import signal
 import traceback
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from sos.admin.server import AdminServer
@@ -15,6 +16,7 @@ from sos.catalog.model import BlobId, FormationRecord, NodeId
 from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.core import alone, returning, start
+from sos.core.crashes import CrashInquiry
 from sos.core.healers import Healers
 from sos.core.keys import AccessKeys
 from sos.core.later_epochs import LaterEpochs, end_left_behind
@@ -48,6 +50,7 @@ from sos.raft.identity import DataDirectory, Empty, Formed, damaged_words
 from sos.raft.journal import FileJournal
 from sos.raft.transport import NodeTransport
 from sos.settings import reached_at
+from sos.suspicion import suspect
 from sos.telemetry import log
 
 _LOOK_S: Final = 1.0  # so long `status` waits to learn whether this node is ready
@@ -83,6 +86,8 @@ class CoreProcess:
         self._waiting: tuple[str, ...] = ()
         self._node = opened.directory.identity.node
         self._stopped = asyncio.Event()
+        self._catalog = Path(opened.directory.part("catalog"))
+        self._inquiry = CrashInquiry(self._catalog, self.stop_now)
         self.metrics = CoreMetrics()
 
     # --- start and end ----------------------------------------------------------------------------
@@ -298,6 +303,8 @@ class CoreProcess:
         """The next start comes back as a wiped member, if there is somebody to heal it."""
         if self._directory.damage is not None:
             return  # it is noted, and no other one has begun
+        # For the only member, and for `sos recover`: a start reads little of a large catalog.
+        suspect(self._catalog)
         listed = self._listed
         if self._member is not None:
             listed = {NodeId(member.node) for member in self._member.raft.members.members}
@@ -321,6 +328,8 @@ class CoreProcess:
     # --- LinkHandler ------------------------------------------------------------------------------
     def on_gateway(self, connection: Connection) -> None:
         log.info("core.gateway", gateway=connection.gateway)
+        if self._member is not None:
+            self._inquiry.look()
 
     def on_gateway_lost(self, connection: Connection) -> None:
         log.info("core.gateway_lost", gateway=connection.gateway)

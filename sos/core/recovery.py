@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Set
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,7 +28,7 @@ from sos.core.returning import without_advice
 from sos.core.salvage import Salvage, Use, examine, remake_identity, repair
 from sos.core.snapshots import is_as_installed
 from sos.core.start import OpenDirectory, check_parts, has_catalog, probe_catalog
-from sos.disk import Disk
+from sos.disk import Disk, give_all_to_owner
 from sos.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.raft import quarantine
 from sos.raft.boots import PeerBoots, forget_starts
@@ -113,7 +114,7 @@ def recover(
     lock = lock_stopped(disk, path)
     try:
         directory, damage = _own_directory(disk, path, clock)
-        survey = _look(disk, path, directory, damage)
+        survey = _look(disk, path, directory, damage, is_alone=len(set(only)) == 1)
         heard = directory.identity.left_behind
         made = plan(survey, only, begun=max(begun, count_of(heard)))
         epoch = made.survivors.epoch
@@ -128,7 +129,7 @@ def recover(
             raise StartRefused(left_behind_words(path))
         if made.lost and not is_sure:
             count = None
-            if survey.salvage is None or survey.salvage.use is not Use.LOG:
+            if survey.salvage is None or survey.salvage.use not in (Use.LOG, Use.MENDED):
                 # The probe does not read every row of a large catalog; a rotten one must not bar the last way out.
                 with suppress(Corruption, LmdbError):
                     count = _blobs_left_out(directory, made.survivors.nodes)
@@ -155,6 +156,8 @@ def _carry_out(
         )
         quarantine.leave_note(disk, path, note)
         repair(disk, directory, salvage, clock)
+    # LMDB's files; also those of a command that was cut short, after which nothing is left to repair.
+    give_all_to_owner(directory.part("catalog"))
     forget_starts(disk, path)  # the first election needs all of them, so the longest log wins
     # From here on, not from the next start: until then `sos rejoin` could still empty the only survivor.
     OnlyMember(disk, path).mark(is_only=survivors.nodes == {survey.node})
@@ -235,13 +238,16 @@ def _own_directory(
     return DataDirectory(disk, path, found.identity), None
 
 
-def _look(disk: Disk, path: str, directory: DataDirectory, damage: str | None) -> Survey:
-    """What the directory knows; of a damaged one, what is left of it. Raises: StartRefused."""
+def _look(
+    disk: Disk, path: str, directory: DataDirectory, damage: str | None, *, is_alone: bool = False
+) -> Survey:
+    """What the directory knows; of a damaged one, what is left of it. ``is_alone``: as for ``examine``. Raises: StartRefused."""
+    left = partial(examine, disk, directory, is_alone=is_alone)
     note = quarantine.read_note(disk, path)
     if note is not None and note.is_about(directory.identity):
-        return _survey(disk, directory, examine(disk, directory, note.why, is_noted=True))
+        return _survey(disk, directory, left(note.why, is_noted=True))
     if damage is not None:
-        return _survey(disk, directory, examine(disk, directory, damage))
+        return _survey(disk, directory, left(damage))
     try:
         check_parts(directory)
         _check_fit(disk, directory)
@@ -250,7 +256,7 @@ def _look(disk: Disk, path: str, directory: DataDirectory, damage: str | None) -
         if error.exit_code != EXIT_DAMAGE:
             raise
         damage = without_advice(str(error))
-    return _survey(disk, directory, examine(disk, directory, damage))
+    return _survey(disk, directory, left(damage))
 
 
 def _check_fit(disk: Disk, directory: DataDirectory) -> None:
@@ -306,7 +312,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         applied, listed = 1, to_raft_list(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
-        applied, listed, removed = _catalog_state(directory)
+        applied, listed, removed = _catalog_state(directory, is_read=use is Use.MENDED)
     lists = ListHistory(
         base_index=applied,
         base=listed,
@@ -343,9 +349,15 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     )
 
 
-def _catalog_state(directory: DataDirectory) -> tuple[int, MemberList, frozenset[str]]:
-    """The last entry that it has applied, the members, and who was one. Raises: StartRefused."""
-    with closing(_open_catalog(directory)) as store:
+def _catalog_state(
+    directory: DataDirectory, *, is_read: bool
+) -> tuple[int, MemberList, frozenset[str]]:
+    """The last entry that it has applied, the members, and who was one. Raises: StartRefused.
+
+    ``is_read``: a child has read it, and found these rows sound though the probe fails.
+    """
+    opened = CatalogStore.open(directory.part("catalog")) if is_read else _open_catalog(directory)
+    with closing(opened) as store:
         listed = store.members()
         with store.view() as view:
             removed = frozenset(removal.node for removal in view.removals())

@@ -38,6 +38,7 @@ from sos.raft.identity import (
 from sos.raft.quarantine import Note
 from sos.telemetry import log
 
+_NOT_SWEPT: Final = "; while it is there, files in blobs/ that nothing names are kept, too"
 _AGAIN_S: Final = 600
 # Why `sos rejoin` puts a directory aside, by whether a majority forgot what is in it.
 _ASKED_FOR: Final = ("`sos rejoin`", f"{quarantine.ONLY_COPY} of writes that a majority forgot")
@@ -315,5 +316,6 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
         return []  # somebody deletes it at this moment
     return [
         f"{aside.path} {quarantine.KEPT_WORDS} ({aside.why}): keep it until {until}"
+        + (_NOT_SWEPT if aside.why.startswith(quarantine.ONLY_COPY) else "")
         for aside in asides
     ]

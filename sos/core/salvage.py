@@ -2,26 +2,45 @@
 
 The log is all that there is: where the journal is sound and begins with the first entry, the catalog is made again from
 it, and nothing is lost. A sound catalog alone is enough, too, but for what was acknowledged after the last entry in it. The
-rest of a log without what came before is of no use.
+rest of a log without what came before is of no use, unless only small bodies are damaged in the catalog and this node
+goes on alone: then those are given up (docs/decisions/0095).
 """
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+from contextlib import suppress
 from dataclasses import replace
 from enum import Enum
 from pathlib import Path
+from typing import Final
 
 from sos.catalog.codec import decode_formation, encode_formation
+from sos.catalog.environment import (
+    DATA_FILE,
+    generation_directory,
+    read_pointer,
+    remove_generations,
+    write_pointer,
+)
+from sos.catalog.mending import Mended
 from sos.catalog.store import CatalogStore
+from sos.child import child_command
 from sos.clock import Clock
 from sos.core.start import has_catalog, probe_catalog
-from sos.disk import Disk, give_all_to_owner
-from sos.errors import EXIT_DAMAGE, StartRefused
+from sos.disk import Disk
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
+from sos.raft import quarantine
 from sos.raft.engine import NO_OP
 from sos.raft.identity import DataDirectory, Empty, Formed, Identity, any_mark
 from sos.raft.journal import FileJournal, open_journal
 from sos.raft.snapshot import holds
+from sos.suspicion import CRASH_CODES
 from sos.values import value
+
+_DAMAGED_NAME: Final = "catalog.mdb"
 
 
 class Use(Enum):
@@ -30,6 +49,7 @@ class Use(Enum):
     ALL = "journal and catalog pass their checks"
     LOG = "its catalog is made again from its journal, which is whole"
     CATALOG = "its journal is of no use, but its catalog passes its checks"
+    MENDED = "its catalog is written anew from the records that are sound"
 
 
 @value()
@@ -37,12 +57,15 @@ class Salvage:
     """``damage``: what was found. ``applied``: (index, term) of the last entry in the catalog that it goes on with.
 
     ``is_whole``: the catalog alone is damaged. Whatever else was found, entries that this node acknowledged may be gone.
+    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``mending.Mended``.
     """
 
     damage: str
     use: Use
     applied: tuple[int, int]
     is_whole: bool = False
+    bodies_lost: int = 0
+    adds_up: bool = True
 
 
 def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
@@ -77,9 +100,15 @@ def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
 
 
 def examine(
-    disk: Disk, directory: DataDirectory, damage: str, *, is_noted: bool = False
+    disk: Disk,
+    directory: DataDirectory,
+    damage: str,
+    *,
+    is_noted: bool = False,
+    is_alone: bool = False,
 ) -> Salvage:
-    """What is left. ``is_noted``: the node found something that the checks of its parts may not show.
+    """What is left. ``is_noted``: the node found something that the checks of its parts may not show. ``is_alone``: no other
+    survivor has a catalog, from which a mended one would differ.
 
     Raises: StartRefused if that is nothing to go on with.
     """
@@ -102,14 +131,19 @@ def examine(
                 return Salvage(damage=damage, use=Use.LOG, applied=(1, 0), is_whole=is_whole)
             if applied is not None and is_attached:
                 return Salvage(damage=damage, use=Use.ALL, applied=applied)
+            if applied is None and is_alone and "catalog" not in wiped:
+                mended = _try_mending(directory, damage, troubles)
+                if mended is not None and holds(journal, *mended.applied):
+                    return mended
             troubles.append(f"the journal begins at entry {journal.first_index}")
         finally:
             journal.close()
     if applied is not None:
         return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
+    last = "restore the directory from a backup" if is_alone else "try it with this node alone"
     raise StartRefused(
         f"{'; '.join(troubles)}: nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave "
-        "this node out of --only; if there is no other, restore the directory from a backup",
+        f"this node out of --only; if there is no other, {last}",
         exit_code=EXIT_DAMAGE,
     )
 
@@ -124,9 +158,7 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         formation = directory.identity.formation
         assert isinstance(formation, Formed)
         directory.begin_part_anew("catalog", wall_ms=wall_ms, why=salvage.damage)
-        path = directory.part("catalog")
-        CatalogStore.create(Path(path), decode_formation(formation.record)).close()
-        give_all_to_owner(path)
+        CatalogStore.create(directory.part("catalog"), decode_formation(formation.record)).close()
     elif salvage.use is Use.CATALOG:
         directory.begin_part_anew("journal", wall_ms=wall_ms, why=salvage.damage)
         journal = open_journal(
@@ -137,6 +169,64 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:])
         journal.setCurrentTerm(term, None)
         journal.close()
+    elif salvage.use is Use.MENDED:
+        _use_mended(disk, directory, salvage.damage, wall_ms)
+
+
+def _try_mending(directory: DataDirectory, damage: str, troubles: list[str]) -> Salvage | None:
+    """What mending would leave; nothing stays of it. Raises: StartRefused."""
+    path = Path(directory.part("catalog"))
+    try:
+        generation = read_pointer(path)
+    except (Corruption, FileNotFoundError):
+        return None
+    try:
+        mended = _mend(path)
+    except StartRefused as error:
+        if error.exit_code != EXIT_DAMAGE:
+            raise
+        troubles.append(str(error))
+        return None
+    finally:
+        remove_generations(path, lambda other: other == generation + 1)
+    return Salvage(
+        damage=damage,
+        use=Use.MENDED,
+        applied=(mended.last_index, mended.last_term),
+        is_whole=True,
+        bodies_lost=mended.bodies_lost,
+        adds_up=mended.adds_up,
+    )
+
+
+def _use_mended(disk: Disk, directory: DataDirectory, why: str, wall_ms: int) -> None:
+    """The damaged file goes into quarantine by a second name: at no moment is the directory without a catalog."""
+    path = Path(directory.part("catalog"))
+    generation = read_pointer(path)
+    _mend(path)
+    try:
+        with suppress(FileExistsError):
+            os.link(
+                generation_directory(path, generation) / DATA_FILE, path.with_name(_DAMAGED_NAME)
+            )
+        name = quarantine.quarantine_name(wall_ms, directory.identity.incarnation)
+        quarantine.put_aside(disk, directory.path, name=name, part=_DAMAGED_NAME, why=why)
+        path.with_name(_DAMAGED_NAME).unlink(missing_ok=True)
+        write_pointer(path, generation + 1)
+    except OSError as error:
+        raise StartRefused(f"{path} cannot be mended: {error}", exit_code=EXIT_DISK) from error
+
+
+def _mend(path: Path) -> Mended:
+    """Run ``sos.catalog.mending``. Raises: StartRefused."""
+    command = child_command("sos.catalog.mending", str(path))
+    child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603 - our own module
+    code = child.returncode
+    if code != 0:
+        why = child.stdout.strip() or f"reading it ended with {code}"
+        exit_code = EXIT_DAMAGE if code == EXIT_DAMAGE or code in CRASH_CODES else EXIT_DISK
+        raise StartRefused(f"it cannot be mended: {why}", exit_code=exit_code)
+    return Mended(*json.loads(child.stdout))
 
 
 def _applied(directory: DataDirectory, troubles: list[str]) -> tuple[int, int] | None:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from sos import suspicion
 from sos.catalog.codec import decode_formation
 from sos.catalog.environment import LmdbError
 from sos.catalog.model import FormationRecord, NodeId
@@ -53,6 +54,7 @@ from sos.raft.identity import (
 from sos.raft.journal import FileJournal, open_journal
 
 _PROBE_S_MAX: Final = 60.0
+_SUSPECT_S_MAX: Final = 3600.0  # all of it is read, however large
 _PROBE_BYTES: Final = 4096  # of its answer: a pipe takes so many in one piece
 
 
@@ -165,7 +167,8 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
     os.close(writing)
     poller = select.poll()
     poller.register(reading, select.POLLIN)
-    is_answered = bool(poller.poll(_PROBE_S_MAX * 1000))  # its words, or the end of the pipe
+    limit_s = _SUSPECT_S_MAX if suspicion.is_suspect(Path(path)) else _PROBE_S_MAX
+    is_answered = bool(poller.poll(limit_s * 1000))  # its words, or the end of the pipe
     text = os.read(reading, _PROBE_BYTES).decode(errors="replace") if is_answered else ""
     os.close(reading)
     if not is_answered:
@@ -173,8 +176,9 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
     _, status = os.waitpid(child, 0)
     code = os.waitstatus_to_exitcode(status)
     if not is_answered:
+        suspicion.clear(Path(path))  # else no start would ever get further
         raise StartRefused(
-            f"{path}: the disk did not answer within {_PROBE_S_MAX:.0f} s", exit_code=EXIT_DISK
+            f"{path}: the disk did not answer within {limit_s:.0f} s", exit_code=EXIT_DISK
         )
     if code == -signal.SIGKILL:  # damage ends LMDB by other signals
         code, text = EXIT_SHORT, "its reader was killed, perhaps for want of memory (see `dmesg`)"

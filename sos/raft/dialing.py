@@ -12,7 +12,6 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 from sos.clock import IdSource
@@ -107,7 +106,7 @@ class Dialer:
                 addresses = await self._resolver.addresses(loop)
                 family, address = addresses[self._attempts % len(addresses)]
                 self._attempts += 1
-                sock = await _connect(loop, family, address)
+                sock = await connect(loop, family, address)
         except TimeoutError:
             return Ended(f"not reachable: no answer within {PEER_CONNECT_S_MAX:g} s")
         except OSError as error:
@@ -125,18 +124,6 @@ class Dialer:
         return None if connection.was_opened else connection.ended
 
 
-async def is_answered(addresses: _Resolved) -> bool:
-    """Whether anybody takes a connection at one of ``addresses`` in the time that a node has for that."""
-    loop = asyncio.get_running_loop()
-    for _, (host, port) in addresses:
-        with suppress(OSError):  # also a TimeoutError
-            async with asyncio.timeout(PEER_CONNECT_S_MAX / len(addresses)):
-                transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
-            transport.close()
-            return True
-    return False
-
-
 def _reason(error: OSError) -> str:
     """Why, in the system's words: asyncio puts the address there, which is told already."""
     if error.errno is not None and error.errno > 0:
@@ -144,7 +131,7 @@ def _reason(error: OSError) -> str:
     return str(error.strerror or error)  # of a name that was looked up
 
 
-async def _connect(
+async def connect(
     loop: asyncio.AbstractEventLoop, family: socket.AddressFamily, address: tuple[str, int]
 ) -> socket.socket:
     sock = socket.socket(family, socket.SOCK_STREAM)
@@ -157,7 +144,7 @@ async def _connect(
     return sock
 
 
-_Resolved = list[tuple[socket.AddressFamily, tuple[str, int]]]
+Resolved = list[tuple[socket.AddressFamily, tuple[str, int]]]
 
 
 class Resolver:
@@ -169,9 +156,9 @@ class Resolver:
     def __init__(self, host: str, port: int) -> None:
         self._host = host
         self._port = port
-        self._running: asyncio.Future[_Resolved] | None = None
+        self._running: asyncio.Future[Resolved] | None = None
 
-    async def addresses(self, loop: asyncio.AbstractEventLoop) -> _Resolved:
+    async def addresses(self, loop: asyncio.AbstractEventLoop) -> Resolved:
         """At least one address. Raises: OSError."""
         try:
             ip = ipaddress.ip_address(self._host)
@@ -190,8 +177,8 @@ class Resolver:
                 answer.set_exception(OSError(f"no thread can be had to look up {self._host}"))
         return await asyncio.shield(self._running)
 
-    def _look_up(self, loop: asyncio.AbstractEventLoop, answer: asyncio.Future[_Resolved]) -> None:
-        found: _Resolved = []
+    def _look_up(self, loop: asyncio.AbstractEventLoop, answer: asyncio.Future[Resolved]) -> None:
+        found: Resolved = []
         failure: OSError | None = None
         try:
             for family, _, _, _, address in socket.getaddrinfo(
@@ -207,7 +194,7 @@ class Resolver:
             return  # the loop was closed meanwhile
 
 
-def _settle(answer: asyncio.Future[_Resolved], found: _Resolved, failure: OSError | None) -> None:
+def _settle(answer: asyncio.Future[Resolved], found: Resolved, failure: OSError | None) -> None:
     if answer.done():
         return
     if failure is not None or not found:

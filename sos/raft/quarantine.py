@@ -121,6 +121,11 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
     return tuple(found)
 
 
+def has_only_copy(disk: Disk, path: str) -> bool:
+    """Whether a catalog in quarantine names what no other does. Raises: OSError."""
+    return any(aside.why.startswith(ONLY_COPY) for aside in list_aside(disk, path))
+
+
 def quarantine_name(wall_ms: int, incarnation: str) -> str:
     """The name of what ``incarnation`` ("": nobody can tell) leaves at this moment."""
     moment = datetime.fromtimestamp(wall_ms / 1000, UTC).strftime(_MOMENT)

@@ -30,16 +30,17 @@ import asyncio
 import socket
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from sos.clock import Clock, IdSource
 from sos.limits import CLOCK_SKEW_S_MAX, PEER_CONFLICT_S_MAX, PEER_PING_S
 from sos.listening import Listener
-from sos.raft import epochs
+from sos.raft import asking, epochs
 from sos.raft.api import NodeId
 from sos.raft.boots import PeerBoots
-from sos.raft.connection import Connection, Ended, Stage
-from sos.raft.dialing import Dialer
+from sos.raft.connection import Connection, Ended, Stage, Switchboard
+from sos.raft.dialing import Dialer, Resolved
 from sos.raft.frames import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT
 from sos.raft.handshake import (
     ANY_NAME,
@@ -249,6 +250,11 @@ class NodeTransport:
         """What every connected peer, of whatever kind, said of itself."""
         return tuple(link.peer for link in self._links.values() if link.peer is not None)
 
+    async def who_answers(self, addresses: Resolved) -> str | None:
+        """As ``asking.who_answers``; no connection of this node is touched."""
+        new_connection = partial(self._connection_of, wanted=asking.NOBODY)
+        return await asking.who_answers(addresses, self._claim(0, asking.NOBODY), new_connection)
+
     def status(self) -> tuple[LinkStatus, ...]:
         """Every name that is dialed, and the addresses to join, without a name, while no member is connected."""
         named = tuple(self._status_of(name, dialer) for name, dialer in self._dialers.items())
@@ -281,7 +287,6 @@ class NodeTransport:
 
     # --- Switchboard: called by connections -------------------------------------------------------------
     def own_claim(self, connection: Connection) -> Claim | None:
-        identity = self.identity
         number, wanted = connection.number, ""
         if connection.wanted is not None:
             wanted = connection.wanted
@@ -294,6 +299,10 @@ class NodeTransport:
             if older is not None:
                 older.close(Ended("replaced by a newer connection"))
             self._answered[connection.peer.name] = connection
+        return self._claim(number, wanted)
+
+    def _claim(self, number: int, wanted: str) -> Claim:
+        identity = self.identity
         return Claim(
             node=identity.node,
             boot=identity.boot,
@@ -479,17 +488,19 @@ class NodeTransport:
 
     # --- accepting and dialing --------------------------------------------------------------------------
     def _new_connection(self, wanted: str | None) -> Connection:
-        assert self._loop is not None
-        connection = Connection(
-            self,
+        connection = self._connection_of(self, wanted)
+        self._pending[connection] = None
+        return connection
+
+    def _connection_of(self, switchboard: Switchboard, wanted: str | None) -> Connection:
+        return Connection(
+            switchboard,
             key=self._key,
             nonce=self._ids.random_bytes(NONCE_BYTES),
             wanted=wanted,
-            loop=self._loop,
+            loop=asyncio.get_running_loop(),
             output_bytes_max=self._settings.output_bytes_max,
         )
-        self._pending[connection] = None
-        return connection
 
     async def _adopt(self, sock: socket.socket) -> None:
         connection = self._accepted()
@@ -535,6 +546,8 @@ class NodeTransport:
         if ended.refusal is None or ended.is_ordinary:
             return
         claim = connection.peer
+        if claim is not None and claim.wanted == asking.NOBODY:
+            return
         node = claim.node if claim is not None else None
         if claim is not None and self._link_to(claim.name) is None:
             self._troubles[claim.name] = ended

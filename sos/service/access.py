@@ -230,7 +230,7 @@ class CatalogAccess:
                     raise Unavailable("the catalog view is behind the barrier") from error
             except Corruption as error:
                 if elsewhere is None:
-                    raise self._damaged(error) from error
+                    raise self.damaged(error) from error
                 return await self._ask(elsewhere, error)
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
@@ -269,7 +269,7 @@ class CatalogAccess:
         try:
             return self._look(query)
         except Corruption as error:
-            raise self._damaged(error) from error
+            raise self.damaged(error) from error
 
     async def look(self, query: Callable[[View], T], *, elsewhere: Callable[[], Awaitable[T]]) -> T:
         """As ``peek``; if the catalog turns out to be damaged here, what another member says."""
@@ -300,7 +300,8 @@ class CatalogAccess:
         """
         return self.peek(lambda view: view.blob(blob) is not None)
 
-    def _damaged(self, error: Corruption) -> Unavailable:
+    def damaged(self, error: Corruption) -> Unavailable:
+        """Tell the core; what to raise instead."""
         self.link.report_damage(str(error))
         return Unavailable("the catalog of this node is damaged")
 

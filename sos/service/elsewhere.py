@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 from sos.blob.peer_errors import Damaged, NotHere
 from sos.blob.wire import Status
 from sos.catalog.answers import Rejection
-from sos.catalog.fields import items
+from sos.catalog.fields import checksum_fields, checksum_from, items
 from sos.catalog.model import AccessKeyId, Expiry, NodeId, UploadId
 from sos.catalog.records import decode_object, encode_object, seal
 from sos.checksum import crc64nvme
@@ -20,7 +20,7 @@ from sos.errors import Corruption, Unavailable
 from sos.limits import KIB
 from sos.packing import pack, unpack
 from sos.service.access import SERVED_INDEX
-from sos.service.parts import Segment
+from sos.service.parts import PartSpan, Segment
 from sos.service.requests import Found, Target
 from sos.telemetry import log
 
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from sos.service.members import MemberAddresses
 
 ROUTE: Final = "/object"
+_VERSION_ROUTE: Final = "/object/version"  # an older release would answer with the current one
 _PARTS_ROUTE: Final = "/object/parts"
 T = TypeVar("T")
 _ROW_KEY: Final = b"object"  # what the record is sealed under on its way
@@ -43,7 +44,9 @@ _ANSWER_S_MAX: Final = 4.0  # it contains a barrier
 class Finder(Protocol):
     """What answers other members: ``ObjectService``, of its own rows only."""
 
-    async def find_here(self, target: Target, *, with_body: bool) -> Found | Rejection: ...
+    async def find_here(
+        self, target: Target, *, with_body: bool, part_number: int | None = None
+    ) -> Found | Rejection: ...
 
     async def segments_here(
         self, manifest: UploadId, start: int, stop: int
@@ -66,17 +69,34 @@ class Elsewhere:
             target = Target(access_key=AccessKeyId(access_key), bucket=bucket, key=key)
             return _found_fields(await finder.find_here(target, with_body=with_body))
 
+        async def about_version(question: bytes) -> list[Any]:
+            access_key, bucket, key, with_body, version, part_number = unpack(question)
+            target = Target(
+                access_key=AccessKeyId(access_key), bucket=bucket, key=key, version=version
+            )
+            found = await finder.find_here(target, with_body=with_body, part_number=part_number)
+            return [
+                _found_fields(found),
+                None if isinstance(found, Rejection) else _span_fields(found.span),
+            ]
+
         async def about_parts(question: bytes) -> list[Any]:
             manifest, start, stop = unpack(question)
             return [await finder.segments_here(UploadId(manifest), start, stop)]
 
-        for route, answer in ((ROUTE, about_key), (_PARTS_ROUTE, about_parts)):
+        answers = {ROUTE: about_key, _VERSION_ROUTE: about_version, _PARTS_ROUTE: about_parts}
+        for route, answer in answers.items():
             server.add_route("POST", route, partial(_answer, answer))
 
-    async def find(self, target: Target, *, with_body: bool) -> Found | Rejection:
+    async def find(
+        self, target: Target, *, with_body: bool, part_number: int | None
+    ) -> Found | Rejection:
         """What the first member says that can. Raises: Unavailable."""
         question = [target.access_key, target.bucket, target.key, with_body]
-        return await self._ask(ROUTE, question, self._found)
+        if target.version is None and part_number is None:
+            return await self._ask(ROUTE, question, self._found)
+        more = [target.version, part_number]
+        return await self._ask(_VERSION_ROUTE, [*question, *more], self._found_with_span)
 
     async def find_segments(
         self, manifest: UploadId, start: int, stop: int
@@ -101,6 +121,14 @@ class Elsewhere:
             return found
         raise Unavailable("the catalog of this node is damaged, and no other member answered")
 
+    def _found_with_span(self, fields: list[Any]) -> Found | Rejection:
+        """Raises: as ``_found``."""
+        about_key, span = fields
+        found = self._found(about_key)
+        if span is None or isinstance(found, Rejection):
+            return found
+        return found._replace(span=_span(span))
+
     def _found(self, fields: list[Any]) -> Found | Rejection:
         """Raises: ValueError, TypeError, Corruption."""
         index, rejection, record, body, crc64, holders, *about_bucket = fields
@@ -121,6 +149,16 @@ class Elsewhere:
             has_lock=has_lock,
             expiry=None if expiry is None else Expiry(*expiry),
         )
+
+
+def _span_fields(span: PartSpan | None) -> list[Any] | None:
+    return None if span is None else [span.start, span.stop, checksum_fields(span.checksum)]
+
+
+def _span(fields: list[Any]) -> PartSpan:
+    """Raises: ValueError, TypeError."""
+    start, stop, checksum = fields
+    return PartSpan(start, stop, None if checksum is None else checksum_from(checksum))
 
 
 def _segments(fields: list[Any]) -> list[Segment] | None:

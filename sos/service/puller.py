@@ -236,7 +236,7 @@ class Puller:
         """Report to the catalog what is true of ``finished`` now; None when that was not committed."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
         # Forgotten meanwhile: whoever unlinks forgotten blobs may have passed before the file was here.
-        named = self._access.peek(lambda view: {b for b in gained if view.blob(b) is not None})
+        named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
         for blob in gained:
             if blob not in named:
                 await self._files.drop(blob)

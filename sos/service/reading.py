@@ -38,7 +38,9 @@ if TYPE_CHECKING:
 class Finding(Protocol):
     """Who finds a key when this node cannot: ``sos.service.elsewhere``."""
 
-    async def find(self, target: Target, *, with_body: bool) -> Found | Rejection: ...
+    async def find(
+        self, target: Target, *, with_body: bool, part_number: int | None
+    ) -> Found | Rejection: ...
 
     async def find_segments(
         self, manifest: UploadId, start: int, stop: int
@@ -67,22 +69,25 @@ class ObjectReader:
     ) -> Found | Rejection:
         """The current version of a key, from one view after a barrier; from another member's, if it must be.
 
-        ``part_number``: tell where that part lies; that, and other versions, only this node's own catalog can.
+        ``part_number``: tell where that part lies.
         """
         other = self._elsewhere
         query = self._query(target, with_body=with_body, part_number=part_number)
-        if other is None or part_number is not None or target.version is not None:
+        if other is None:
             return await self._access.read(query)
         return await self._access.read(
-            query, elsewhere=lambda: other.find(target, with_body=with_body)
+            query,
+            elsewhere=lambda: other.find(target, with_body=with_body, part_number=part_number),
         )
 
-    async def find_here(self, target: Target, *, with_body: bool) -> Found | Rejection:
+    async def find_here(
+        self, target: Target, *, with_body: bool, part_number: int | None = None
+    ) -> Found | Rejection:
         """As ``find``, from this node's own catalog or not at all, for another node's request.
 
         That node may judge it no more, so this answers only where nothing but the owner's key counts.
         """
-        answer = self._query(target, with_body=with_body)
+        answer = self._query(target, with_body=with_body, part_number=part_number)
 
         def query(view: View) -> Found | Rejection:
             account, bucket = account_of(view, target.access_key), view.bucket(target.bucket)
@@ -127,9 +132,12 @@ class ObjectReader:
             return Found(record=record, data=b"", crc64=b"", holders=())
         if record.inline:
             data = view.inline_body(record.blob)
+            if data is None:
+                raise Corruption(f"the small body {record.blob.hex()} has no row")
             return Found(record=record, data=data, crc64=b"", holders=())
         blob = view.blob(record.blob)
-        assert blob is not None, "an object's blob has a row in the same transaction"
+        if blob is None:
+            raise Corruption(f"the blob {record.blob.hex()} has no row")
         holders = self._members.of(frozenset(blob.holders))
         return Found(record=record, data=None, crc64=blob.crc64, holders=holders)
 

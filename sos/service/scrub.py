@@ -10,7 +10,7 @@ deletes what names it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -64,6 +64,7 @@ class Scrub:
         files: BlobFiles,
         checker: ReplicaChecker,
         on_lost: Callable[[BlobId], None],
+        scan_catalog: Callable[[], Awaitable[None]],
         self_id: NodeId,
         clock: Clock,
         bytes_s: int,
@@ -71,7 +72,11 @@ class Scrub:
         start_s: float = SCRUB_START_S,
         repair_s_max: float = SCRUB_REPAIR_S_MAX,
     ) -> None:
-        """``on_lost``: told of each copy that is gone; reports it until the catalog knows."""
+        """``on_lost``: told of each copy that is gone; reports it until the catalog knows.
+
+        ``scan_catalog``: adds up all records of one moment, as ``sos.catalog.scanning.scan_running``.
+        """
+        self._scan_catalog = scan_catalog
         self._access = access
         self._files = files
         self._checker = checker
@@ -125,6 +130,7 @@ class Scrub:
             await self._read_all(position, None)
             self._now = None
             self._passed(position)
+            await self._add_up_records()
             await self._wait_repaired()
         finally:
             self._now = None
@@ -243,6 +249,16 @@ class Scrub:
             await asyncio.sleep(0)  # requests go first
         position.after = last or b""
         return last is not None
+
+    async def _add_up_records(self) -> None:
+        """Finds a page of another time, whose records are all sound. Raises: Unavailable; if for damage, the core was told.
+
+        Not in the paced pass: the catalog grows by all that is written meanwhile, and never shrinks.
+        """
+        try:
+            await self._scan_catalog()
+        except Corruption as error:
+            raise self._access.damaged(error) from error
 
     async def _read_paced(self, mine: Sequence[Expected], position: Position, pace: Pace) -> None:
         for group in groups(mine):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -20,11 +19,11 @@ from sos.blob.threads import to_its_end
 from sos.blob.wire import Status
 from sos.catalog.environment import INCOMING, LmdbError
 from sos.catalog.model import NodeId
+from sos.catalog.scanning import scan_copy
 from sos.checksum import crc64nvme
-from sos.child import child_command
 from sos.disk import write_all
 from sos.disk_sizes import free_bytes
-from sos.errors import EXIT_DISK, FatalStop, Unavailable
+from sos.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     BLOCK_BYTES,
@@ -48,7 +47,6 @@ SERVED: Final = "outgoing"  # below DATA/catalog
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
 _COPY_S_MAX: Final = 600.0  # a copy of 100 GiB at 200 MiB/s
-_VERIFY_S_MAX: Final = 3600.0
 _ATTEMPTS_MAX: Final = 8
 _PAUSE_S: Final = 0.5
 _GIVEN_UP_S: Final = 60.0  # a copy that was not read for so long goes when another one is wanted
@@ -267,28 +265,13 @@ class SnapshotFetcher:
 async def verify_in_child(path: Path) -> None:
     """Check every record of a copy, and that none is missing: what the peer read from its disk may be damaged.
 
-    In a process of its own: a scan of millions of records would hold this one's interpreter, and on damaged pages
-    LMDB may die of a signal. Raises: Unavailable.
+    Raises: Unavailable.
     """
-    command = child_command("sos.catalog.probe", "--copy", str(path))
-    child = await asyncio.create_subprocess_exec(
-        *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
-    )
     try:
-        async with asyncio.timeout(_VERIFY_S_MAX):
-            _, told = await child.communicate()
-    except TimeoutError as error:
-        raise Unavailable("the copy was not read in time") from error
-    finally:
-        if child.returncode is None:
-            child.kill()
-            await child.wait()
-    if child.returncode != 0:
-        reason = (
-            told.decode(errors="replace").strip() or f"reading it ended with {child.returncode}"
-        )
-        log.error("snapshot.copy.damaged", why=reason)
-        raise Unavailable(f"the copy is damaged: {reason}")
+        await scan_copy(path)
+    except Corruption as error:
+        log.error("snapshot.copy.damaged", why=str(error))
+        raise Unavailable(f"the copy is damaged: {error}") from error
 
 
 def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalStop], None]) -> None:

@@ -49,8 +49,13 @@ class Upkeep:
         unlink_delay_s: float,
         sweep_period_s: float,
         remove_unread: Callable[[], Awaitable[None]],
+        has_only_copy: Callable[[], bool],
     ) -> None:
-        """``remove_unread``: frees the room of catalog copies that nobody fetches any more."""
+        """``remove_unread``: frees the room of catalog copies that nobody fetches any more.
+
+        ``has_only_copy``: whether a catalog that was put aside names files which this one does not; then nothing is swept.
+        """
+        self._has_only_copy = has_only_copy
         self._remove_unread = remove_unread
         self._access = access
         self._members = members
@@ -189,6 +194,11 @@ class Upkeep:
         if floor <= self._swept_floor:
             return
         self._sweep_at_s = now + self._sweep_s
+        if self._has_only_copy():
+            log.warning(
+                "upkeep.sweep.skipped", why="the quarantine has the only copy of some writes"
+            )
+            return
         limit = floor.to_bytes(_INDEX_BYTES, "big")
         after: BlobId | None = None
         while True:

@@ -189,7 +189,7 @@ class _Verification:
         note = quarantine.read_note(disk, str(self._path))
         if note is not None and note.is_about(identity):
             what = f"comes back as an empty member once the others run without it: {note.why}"
-            self._note("identity", DAMAGE_NOTE_NAME, what)
+            self._damage("identity", DAMAGE_NOTE_NAME, what)
         for aside in quarantine.list_aside(disk, str(self._path)):
             self._note(
                 "identity", os.path.relpath(aside.path, self._path), f"put aside: {aside.why}"

@@ -5,18 +5,22 @@ from __future__ import annotations
 import errno
 import itertools
 import os
+import re
 import shutil
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import lmdb
 import pytest
 
 from sos.blob.layout import prepare_directories
+from sos.catalog import keys
 from sos.catalog.codec import encode_formation
 from sos.catalog.commands import ReportHolders
 from sos.catalog.model import FormationRecord
+from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
 from sos.cli.recover import _picture
 from sos.clock import ManualClock, SystemIds
@@ -35,9 +39,21 @@ from sos.raft.journal import open_journal
 from sos.raft.quarantine import Note
 from sos.raft.snapshot import SnapshotPoint, check_attached
 from sos.verify.directory import verify_directory
-from tests.unit.catalog_samples import Log, blob_body, blob_id, create_bucket, formation, put, run
+from tests.unit.catalog_samples import (
+    ROOT,
+    Log,
+    blob_body,
+    blob_id,
+    copy,
+    create_bucket,
+    formation,
+    inline_body,
+    put,
+    run,
+)
 
 APPLIED, LAST = 4, 6
+BODY = b"a small body"
 
 
 class _Killed(BaseException):
@@ -77,9 +93,10 @@ def _member(path: Path, *, first: int = 1) -> FormationRecord:
     record = replace(formation(), members=(own, *others))
     directory.write_formed(cluster_id=record.cluster_id, record=encode_formation(record))
     store = CatalogStore.create(path / "catalog", record)
-    store.apply(
-        [LogEntry(index=i, term=1, kind=EntryKind.NOOP, payload=b"") for i in range(2, APPLIED + 1)]
-    )
+    log = Log()
+    for command in (create_bucket(), put("the-key", inline_body(9, BODY)), copy("the-key", "copy")):
+        run(store, log, command)
+    assert store.applied() == (APPLIED, 1)
     store.close()
     journal = open_journal(
         disk,
@@ -103,6 +120,11 @@ def _damage_journal(path: Path) -> None:
 
 def _damage_catalog(path: Path) -> None:
     os.truncate(path / "catalog" / "1" / "data.mdb", 8192)
+
+
+def _damage_body(path: Path, part: bytes = BODY) -> None:
+    file = path / "catalog" / "1" / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(part, part.upper()))
 
 
 def _damage_identity(path: Path) -> None:
@@ -157,6 +179,8 @@ def _check_starts(path: Path, applied: int) -> None:
 
 CASES = [
     (_damage_catalog, 1, Use.LOG, True, 1, LAST),
+    (_damage_body, 1, Use.LOG, True, 1, LAST),
+    (_damage_body, 3, Use.MENDED, True, APPLIED, LAST),
     (_note, 1, Use.LOG, False, 1, LAST),
     (_damage_journal, 1, Use.CATALOG, False, APPLIED, APPLIED),
     (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
@@ -198,7 +222,68 @@ def _epoch(path: Path) -> int:
     return count_of(found.identity.epoch)
 
 
-@pytest.mark.parametrize("damage", [_damage_catalog, _damage_journal, _damage_identity])
+def _damage_branch(path: Path) -> None:
+    """A key that parts two leaves; every row is sound."""
+    with closing(CatalogStore.open(path / "catalog")) as store:
+        run(store, Log(index=APPLIED, requests=APPLIED), *(put(f"many-{n:03}") for n in range(99)))
+    file = path / "catalog" / "1" / "data.mdb"
+    data = bytearray(file.read_bytes())
+    found = re.finditer(rb"many-\d{3}", data)
+    # The flags of an LMDB page: 1 is a branch.
+    data[next(one.start() for one in found if data[one.start() // 4096 * 4096 + 10] == 1) + 5] += 1
+    file.write_bytes(data)
+
+
+def _damage_body_and_lose_key(path: Path) -> None:
+    with lmdb.open(str(path / "catalog" / "1")) as opened, opened.begin(write=True) as transaction:
+        assert transaction.delete(keys.access_key_key(ROOT))
+    _damage_body(path)
+
+
+@pytest.mark.parametrize(
+    ("damage", "told"),
+    [
+        (_damage_body, "LOST: the bytes of 1 small objects"),
+        (_damage_body_and_lose_key, "MAY BE LOST: a change of an access key"),
+        (_damage_branch, "nothing that was acknowledged is lost"),
+    ],
+)
+def test_mending_tells_what_it_costs(
+    tmp_path: Path, damage: Callable[[Path], None], told: str
+) -> None:
+    """Decision 95: the record sum says whether it is only that."""
+    _member(tmp_path, first=3)
+    damage(tmp_path)
+
+    survey, plan = recover(SystemDisk(), str(tmp_path), ["n1"], clock=ManualClock(), is_sure=True)
+
+    assert survey.salvage is not None
+    assert survey.salvage.use is Use.MENDED
+    assert _picture(survey, replace(plan, may_lose=False))[-1].startswith(told)
+    probe(tmp_path / "catalog")
+
+
+@pytest.mark.parametrize(
+    ("part", "only", "told"),
+    [(b"the-key", ["n1"], "cannot be mended"), (BODY, ["n1", "n2"], "with this node alone")],
+)
+def test_only_bodies_are_given_up_and_only_by_the_last_one(
+    tmp_path: Path, part: bytes, only: list[str], told: str
+) -> None:
+    """Decision 95: an object must not vanish, and a mended catalog differs from that of another survivor."""
+    _member(tmp_path, first=3)
+    _damage_body(tmp_path, part)
+    before = {*tmp_path.rglob("*"), tmp_path / "lock"}
+
+    with pytest.raises(StartRefused, match=told):
+        recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=True)
+
+    assert set(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.parametrize(
+    "damage", [_damage_catalog, _damage_journal, _damage_identity, _damage_body]
+)
 def test_a_command_that_was_cut_short_is_repeated(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
@@ -207,7 +292,7 @@ def test_a_command_that_was_cut_short_is_repeated(
     for at in itertools.count():
         path = tmp_path / str(at)
         path.mkdir()
-        _member(path)
+        _member(path, first=3 if damage is _damage_body else 1)
         damage(path)
         try:
             _recover(path, _DyingDisk(at))
@@ -219,7 +304,7 @@ def test_a_command_that_was_cut_short_is_repeated(
             epochs.add(_epoch(path))
         else:
             assert epochs == {_epoch(path)}
-            assert at > (1 if damage is _damage_identity else 8)
+            assert at > (1 if damage is _damage_identity else 7)
             return
 
 
@@ -241,7 +326,7 @@ def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
     """P1: two of three have every entry, but a member votes before it has the blobs."""
     own, second, third = (member.node for member in _member(tmp_path).members)
     store = CatalogStore.open(tmp_path / "catalog")
-    log = Log(index=APPLIED)
+    log = Log(index=APPLIED, requests=APPLIED)
     bodies = [put(str(n), blob_body(n, (second, third))) for n in (1, 2)]
     lost = ReportHolders(node=second, sequence=1, gained=(), lost=(blob_id(1),))
     run(store, log, create_bucket(), *bodies, lost)

@@ -28,6 +28,7 @@ from tests.integration.stores import (
     is_sound,
     make_bucket,
     put_ok,
+    request,
     times_quarantined,
     until,
     wait_in_sync,
@@ -258,18 +259,23 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
-    with ThreadPoolExecutor() as threads:  # all before the first report of the damage ends the core
+    with ThreadPoolExecutor(
+        5
+    ) as threads:  # all before the first report of the damage ends the core
+        version = threads.submit(request, node, "GET", f"/{BUCKET}/body", query="versionId=null")
+        part = threads.submit(request, node, "GET", f"/{BUCKET}/parts", query="partNumber=1")
         replies = list(threads.map(lambda key: get(node, key), bodies))
 
     for (key, body), reply in zip(bodies.items(), replies, strict=True):
         assert (reply.status, reply.body) == (200, body)
         assert reply.headers["etag"] == etags[key]
+    assert (version.result().body, part.result().body) == (bodies["body"], bodies["parts"])
 
     def has_stopped() -> bool:
         return '"exit_code": 76' in node.log_path.read_text()
 
     until(has_stopped, "the core stops", 20)
-    assert node.log_path.read_text().count("service.elsewhere.answered") == len(bodies)
+    assert node.log_path.read_text().count("service.elsewhere.answered") == len(bodies) + 3
     for key, body in bodies.items():
         assert get(other, key).body == body
         assert get(cluster.nodes[1], key).body == body

@@ -736,7 +736,7 @@ def test_a_peer_that_resets_before_the_hello_closes_nobodys_file(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1: a descriptor that is closed twice is another file's the second time, and may be the journal's."""
-    connect = dialing._connect
+    connect = dialing.connect
 
     async def scenario(peer: socket.socket) -> None:
         dialed: list[socket.socket] = []
@@ -748,7 +748,7 @@ def test_a_peer_that_resets_before_the_hello_closes_nobodys_file(
             select.select(dialed[-1:], [], [], 5.0)
             return dialed[-1]
 
-        monkeypatch.setattr(dialing, "_connect", connect_and_be_reset)
+        monkeypatch.setattr(dialing, "connect", connect_and_be_reset)
         one = make_node("n1")
         await start_all(one)
         one.transport.set_peers({"n2": address_of(peer)})

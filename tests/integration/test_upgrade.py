@@ -1,14 +1,13 @@
 """A rolling upgrade from the release before, and back, under load.
 
-``tests/upgrade/previous`` names the tag, and its commit, whose nodes run beside those of this tree; they are told apart in `sos
-status` by a version that only this test gives them. Skipped where git or that commit is not at hand (a shallow clone).
+``tests/upgrade/previous`` names the tag, and its commit, whose nodes run beside those of this tree.
+Skipped where git or that commit is not at hand (a shallow clone).
 """
 
 from __future__ import annotations
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import threading
@@ -24,6 +23,7 @@ from sos.cli.doctor import diagnose
 from sos.errors import EXIT_USAGE
 from sos.levels import FOURTH, LEVEL
 from sos.verify.directory import NotVerifiable, verify_directory
+from tests.integration.changing import member_done
 from tests.integration.cluster import REPOSITORY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
@@ -39,7 +39,7 @@ from tests.integration.stores import (
 )
 
 PREVIOUS = Path(__file__).parents[1] / "upgrade" / "previous"
-PREVIOUS_VERSION = "0.0.9"
+PREVIOUS_VERSION = "0.1.0"
 NEXT = LEVEL + 1  # of the release after this one
 SIZES = (200, 30 * KIB)  # an inline body, a blob
 ATTEMPTS = 6  # about what clients do by themselves
@@ -64,11 +64,6 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
         if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
             pytest.fail(f"commit {commit} is not here: `git fetch --unshallow`")
         pytest.skip(f"commit {commit} is not here: {error}")
-    module = tree / "sos" / "__init__.py"
-    named = re.sub(
-        '__version__(.*)"[^"]*"', f'__version__\\1"{PREVIOUS_VERSION}"', module.read_text()
-    )
-    module.write_text(named)
     return tree
 
 
@@ -162,6 +157,21 @@ def _version(node: TestNode) -> str:
     return __version__ if node.program == REPOSITORY else PREVIOUS_VERSION
 
 
+def _use_both_releases(cluster: Cluster) -> None:
+    """More than the load does, while the first node is of this release and the others are not."""
+    new, old, _ = cluster.nodes
+    for one, other in ((new, old), (old, new)):
+        body = content(one.name, SIZES[1])
+        put_ok(one, "source", body)
+        source = (("x-amz-copy-source", f"/{BUCKET}/source"),)
+        assert request(other, "PUT", f"/{BUCKET}/copy", headers=source).status == 200
+        delete_ok(one, "source")
+        assert get_settled(other, "source").status == 404
+        check_all(cluster, {"copy": body})
+    for host in ("localhost", old.host):
+        member_done(new, "move", old.name, f"{host}:{old.node_port}")
+
+
 def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
     """P1, P2: three old nodes become new ones and old again, one by one; a retry hides every interruption."""
     with Cluster(tmp_path) as cluster:
@@ -177,6 +187,8 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
             for program in (REPOSITORY, previous):
                 for node in cluster.nodes:
                     rolling.replace(node, program)
+                    if node is cluster.nodes[0] and program == REPOSITORY:
+                        _use_both_releases(cluster)
 
         assert load.failed == []
         assert len(load.acknowledged) > 20

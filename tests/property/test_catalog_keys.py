@@ -54,9 +54,13 @@ class FakeCursor:
     def value(self) -> bytes:
         return self.rows[self.at][1]
 
+    def next(self) -> bool:
+        self.at += 1
+        return self.at < len(self.rows)
+
     def prev(self) -> bool:
-        self.at = max(self.at - 1, 0)
-        return self.at > 0
+        has_before, self.at = self.at > 0, max(self.at - 1, 0)
+        return has_before
 
     def last(self) -> bool:
         self.at = len(self.rows) - 1
@@ -79,7 +83,14 @@ class FakeTransaction:
     def get(self, key: bytes, /) -> bytes | None:
         raise NotImplementedError
 
-    def put(self, key: bytes, value: bytes, dupdata: bool = True, overwrite: bool = True) -> bool:
+    def put(
+        self,
+        key: bytes,
+        value: bytes,
+        dupdata: bool = True,
+        overwrite: bool = True,
+        append: bool = False,
+    ) -> bool:
         raise NotImplementedError
 
     def pop(self, key: bytes, /) -> bytes | None:
@@ -101,11 +112,11 @@ def transaction_of(keys: set[bytes], *, last_table: bool = False) -> FakeTransac
     for key in keys:
         row_key = object_key(BUCKET_ID, key)
         assert len(row_key) <= LMDB_KEY_MAX
-        rows[row_key] = seal(row_key, body)
+        rows[row_key] = body
         for pointer in pointer_keys(BUCKET_ID, key):
             assert len(pointer) <= LMDB_KEY_MAX
             rows[pointer] = b"pointer"
-    return FakeTransaction(sorted(rows.items()), [])
+    return FakeTransaction([(key, seal(key, rows[key])) for key in sorted(rows)], [])
 
 
 # Few letters and shared stems, so that keys meet inside each piece.

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import random
+import re
 import signal
 import subprocess
 import sys
 from collections import Counter
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,7 +20,8 @@ from sos.catalog.model import BlobId
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
-from sos.errors import Corruption
+from sos.errors import EXIT_DAMAGE, Corruption, FatalStop
+from sos.suspicion import suspect
 from tests.unit.catalog_samples import (
     Log,
     blob_body,
@@ -58,6 +62,96 @@ def test_a_rotten_key_does_not_end_a_walk_early(tmp_path: Path, at: int) -> None
         pytest.raises(Corruption),
     ):
         view.last_blob()
+
+
+def _name(number: int) -> str:
+    return f"dir-{number // 7:03}/key-{number:03}"
+
+
+def _answers(catalog: Path, count: int) -> Iterator[bool]:
+    """Of each lookup and listing that finds no damage: whether it is right."""
+    names = [_name(number) for number in range(count)]
+    folders = sorted({name[:8] for name in names})
+    with closing(CatalogReader(catalog)) as reader, reader.view() as view:
+        bucket = view.bucket("bucket")
+        assert bucket is not None
+        listed = partial(view.list_keys, bucket.bucket_id, after="", limit=1000)
+        for name in names:
+            with suppress(Corruption):
+                yield view.object(bucket.bucket_id, name) is not None
+        for folder in folders:
+            with suppress(Corruption):
+                found = [one.key for one in listed(prefix=folder, delimiter="").objects]
+                yield found == [name for name in names if name.startswith(folder)]
+        with suppress(Corruption):
+            yield listed(prefix="", delimiter="/").common_prefixes == folders
+
+
+def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
+    """P7, scenario 50: while the node runs, in a leaf or in a branch. Never "no such key"; and a start finds it."""
+    count = 150
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket())
+    run(store, log, *(put(_name(number)) for number in range(count)))
+    store.close()
+    file = tmp_path / "1" / "data.mdb"
+    sound = file.read_bytes()
+    places = [found.start() for found in re.finditer(rb"dir-\d{3}/key-\d{3}", sound)]
+    assert len(places) > count  # the others part the leaves
+
+    for number, place in enumerate(places):
+        rotten = bytearray(sound)
+        rotten[place + (-1, 0, 6, 14)[number % 4]] ^= 0x10 if number % 8 < 4 else 0x40
+        file.write_bytes(rotten)
+        answers = list(_answers(tmp_path, count))
+        assert all(answers), place
+        if len(answers) <= count + len(range(0, count, 7)):  # one has met the damage
+            with pytest.raises(Corruption):
+                probe(tmp_path)
+
+
+def test_a_page_that_a_write_finds_damaged_is_no_error_of_the_disk(tmp_path: Path) -> None:
+    """Scenario 51: a start reads little of a large catalog, and would meet the same entry again and again."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket())
+    run(store, log, *(put(_name(number)) for number in range(150)))
+    file = tmp_path / "1" / "data.mdb"
+    with file.open("r+b") as opened:
+        opened.seek(opened.read().index(_name(75).encode()) // 4096 * 4096)
+        opened.write(bytes(4096))
+
+    with pytest.raises(FatalStop) as stopped:
+        run(store, log, put(_name(75)))
+
+    assert stopped.value.exit_code == EXIT_DAMAGE
+    store.close()
+
+
+def test_a_large_catalog_is_read_in_full_when_it_is_suspect(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 50: after its core has crashed; once."""
+    monkeypatch.setattr("sos.catalog.probe.SCANNED_BYTES_MAX", 0)
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(
+        store,
+        log,
+        create_bucket(),
+        put("first", inline_body(1)),
+        put("key", inline_body(2, BODY)),
+        put("last", inline_body(3)),
+    )
+    store.close()
+    suspect(tmp_path)
+    probe(tmp_path)
+    file = tmp_path / "1" / "data.mdb"
+    file.write_bytes(file.read_bytes().replace(BODY, BODY.upper()))
+    probe(tmp_path)
+
+    suspect(tmp_path)
+
+    with pytest.raises(Corruption):
+        probe(tmp_path)
 
 
 def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> None:

@@ -290,15 +290,17 @@ def test_a_member_moves(run: Run, is_told_first: bool) -> None:
     assert moving.node_id == before
 
 
-def test_a_member_that_runs_is_not_moved_to_where_nobody_answers(run: Run) -> None:
-    """A slip of the pen: the others would send it no blob any more."""
+@pytest.mark.parametrize("who", ["nothing", "something that is no node of this cluster"])
+def test_a_member_that_runs_is_not_moved_to_where_it_does_not_answer(run: Run, who: str) -> None:
+    """A slip of the pen, such as its own blob port: the others would send it no blob any more."""
     cluster, (leader, member, _) = run.cluster, run.roles()
     members = _raft(leader).members
+    address = "10.0.9.9:9300" if who == "nothing" else str(member.config.node.blob_listen)
 
-    said = cluster.change({"action": "move", "name": member.name, "address": "10.0.9.9:9300"})
+    said = cluster.change({"action": "move", "name": member.name, "address": address})
 
     assert said["state"] == "refused"
-    assert "nothing answers at 10.0.9.9:9300" in said["reason"]
+    assert f"{who} answers at {address}" in said["reason"]
     assert _raft(leader).members == members
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from sos.blob.layout import PINS
 from sos.catalog import upload_writer
+from sos.catalog.environment import DATA_FILE
 from sos.catalog.model import Stored, StoredHeaders
 from sos.errors import EXIT_DISK, StorageFull, Unavailable
 from sos.gateway import UseCases
@@ -130,14 +131,18 @@ def test_below_the_reserve_only_new_writes_are_refused(
         ("fsync_directory", "/blobs/"),
         ("fdatasync", ".seg"),
         ("fsync", VOTE_NAME),
+        ("fdatasync", DATA_FILE),
     ],
-    ids=["blob", "directory", "journal", "vote"],
+    ids=["blob", "directory", "journal", "vote", "catalog"],
 )
 def test_a_failed_sync_ends_its_process(run: Run, operation: str, part: str) -> None:
     """Scenario 40; P19, P1: with the code of disks, at once; the power goes before anything is written again."""
     cluster, (leader, failing, run.asked) = run.cluster, run.roles()
     fault = failing.disk.fail(operation, 1, "eio", part=part)
     failing.io_errors.append(fault)
+    if part == DATA_FILE:  # LMDB does not write through the simulated disk
+        assert failing.store is not None
+        failing.store.sync_error = fault
     if part == VOTE_NAME:
         leader.kill()
     else:

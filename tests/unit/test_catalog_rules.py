@@ -411,6 +411,18 @@ def test_a_reported_copy_is_owed_no_more_and_a_lost_one_again(catalog: Catalog) 
     assert gained == ([], 0, 0)
 
 
+def test_a_report_gives_the_digest_of_earlier_releases(catalog: Catalog) -> None:
+    """P11: members of different releases compare it; gains are written in bulk only since 0.2.0."""
+    for number in range(1, 7):
+        catalog.do(put(f"k{number}", blob_body(number, NODES[: 2 + number % 2])))
+    gained, lost = (tuple(map(blob_id, numbers)) for numbers in ((6, 3, 2, 99, 1, 4), (5, 2)))
+
+    catalog.do(ReportHolders(node=NODES[2], sequence=1, gained=gained, lost=lost))
+
+    with catalog.store.view() as view:
+        assert view.digests().chain.hex() == "b1208c251cfe897e87ddb7ace9902076"
+
+
 def test_a_blob_that_a_new_member_could_not_get_is_owed(tmp_path: Path) -> None:
     """P12: else it would be called in sync, and whoever holds the blob could leave."""
     catalog = Catalog(tmp_path / "catalog", 1)

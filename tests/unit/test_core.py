@@ -265,7 +265,12 @@ def test_reports_of_holders_rise_in_sequence_and_the_newest_word_counts() -> Non
             return Done()
 
         reports = HolderReports(
-            propose, node=N1, boot=3, are_counted=_all_counted, on_doubt=_no_doubt
+            propose,
+            node=N1,
+            boot=3,
+            are_counted=_all_counted,
+            on_doubt=_no_doubt,
+            last_sequence=int,
         )
         blobs = [BlobId(bytes([number]) * 16) for number in range(3)]
         answers: list[bool] = []
@@ -280,6 +285,36 @@ def test_reports_of_holders_rise_in_sequence_and_the_newest_word_counts() -> Non
         assert [p.sequence for p in proposed] == [(3 << 32) + 1, (3 << 32) + 2]
         assert proposed[0].gained == (blobs[1], blobs[2])
         assert proposed[0].lost == (blobs[0],)
+
+    _with_loop(test)
+
+
+def test_reports_of_a_directory_from_a_backup_count() -> None:
+    """P12: the log knows later starts of it; its reports were ignored, and called told."""
+
+    async def test() -> None:
+        last, known = (9 << 32) + 4, [0]
+        counted: list[BlobId] = []
+        answers: list[bool] = []
+
+        async def propose(command: Command) -> Result:
+            assert isinstance(command, ReportHolders)
+            known[0] = last  # its own catalog was behind
+            counted.extend(command.lost if command.sequence > last else ())
+            return Done(existed=command.sequence > last)
+
+        reports = HolderReports(
+            propose,
+            node=N1,
+            boot=5,
+            are_counted=_all_counted,
+            on_doubt=_no_doubt,
+            last_sequence=lambda: known[0],
+        )
+        reports.add((), (BlobId(bytes(16)),), answers.append)
+        await _until(lambda: bool(counted))
+
+        assert answers == [False]
 
     _with_loop(test)
 
@@ -303,7 +338,12 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
             return Done()
 
         reports = HolderReports(
-            propose, node=N1, boot=1, are_counted=lambda blobs: not blobs, on_doubt=_no_doubt
+            propose,
+            node=N1,
+            boot=1,
+            are_counted=lambda blobs: not blobs,
+            on_doubt=_no_doubt,
+            last_sequence=int,
         )
         reports.add((), (BlobId(bytes(16)),), answers.append)
         await _until(lambda: len(answers) == 1)
@@ -338,7 +378,12 @@ def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> Non
             return Done()
 
         reports = HolderReports(
-            propose, node=N1, boot=1, are_counted=_all_counted, on_doubt=_no_doubt
+            propose,
+            node=N1,
+            boot=1,
+            are_counted=_all_counted,
+            on_doubt=_no_doubt,
+            last_sequence=int,
         )
         reports.add((), (blobs[0], blobs[1]), answers.append)
         await _until(lambda: len(answers) == 2)
@@ -362,7 +407,12 @@ def test_what_cannot_be_kept_is_left_to_the_full_comparison() -> None:
             raise Unavailable("no leader")
 
         reports = HolderReports(
-            propose, node=N1, boot=1, are_counted=_all_counted, on_doubt=lambda: doubts.append(1)
+            propose,
+            node=N1,
+            boot=1,
+            are_counted=_all_counted,
+            on_doubt=lambda: doubts.append(1),
+            last_sequence=int,
         )
         many = [BlobId(number.to_bytes(16, "big")) for number in range(150_000)]
         reports.add((), many, answers.append)

@@ -101,6 +101,10 @@ def _replace(old: str, new: str, *, lost: int = 0) -> Change:
     return Change(action=Action.REPLACE, name=old, new=new, address=_member(new).address, lost=lost)
 
 
+async def _nobody(_: object) -> None:
+    """Takes no connection."""
+
+
 def _proposed(change: Change, situation: Situation) -> MemberList:
     step = judge(change, situation).step
     assert isinstance(step, ProposeList), step
@@ -122,6 +126,7 @@ def _proposed(change: Change, situation: Situation) -> MemberList:
         ({"action": "remove", "name": 7}, "are texts"),
         ({"action": "remove", "name": "n1", "lost": "all"}, "a number of blobs"),
         ({"action": "remove", "name": "n1", "lost": -1}, "a number of blobs"),
+        ({"action": "remove", "name": "n1", "lost": 1 << 64}, "a number of blobs"),
         (["remove"], "add, remove, replace or move"),
     ],
 )  # fmt: skip
@@ -223,6 +228,24 @@ def test_nobody_leaves_uncompared_while_others_lack_something() -> None:
     assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
     gone = replace(situation, connected=frozenset(nodes), held_alone={_node("n3"): 0})
     assert isinstance(judge(_remove("n3"), gone).step, ProposeList)
+
+
+def test_a_new_leader_lets_nobody_leave_before_it_has_compared() -> None:
+    """protocols.md 3.6: that nobody is known to lack something does not say that nobody does."""
+    situation = _situation("n1", "n2", "n3", in_sync=frozenset())
+    assert "n3 is compared first" in judge(_remove("n3"), situation).answer.step
+    for name in ("n1", "n3"):
+        compared = replace(situation, blobs_owed={_node(name): 0})
+        assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
+
+
+def test_a_replacement_that_fails_does_not_hold_up_who_is_leaving() -> None:
+    """Of four with one leaving, every blob needs the three others."""
+    old = frozenset(map(_node, ("n1", "n2", "n3")))
+    situation = _situation(
+        "n1", "n2", "n3", "n4", leaving="n3", connected=old, in_sync=old, whole=old
+    )
+    assert _proposed(_replace("n3", "n4"), situation) == _list("n1", "n2", "n4")
 
 
 def test_who_alone_has_blobs_is_not_removed_for_a_restart() -> None:
@@ -594,6 +617,8 @@ def test_a_node_tells_of_its_own_removal_whom_it_kept_waiting(
         Changes(clock=_Clock()),
         barrier=lambda _: None,
         situation=lambda: _situation("n1", "n2", "n3"),
+        running=_list,
+        who_answers=_nobody,
         removed=lambda: removed[0] if removed else None,
     )
 
@@ -641,6 +666,8 @@ def _requests_without_leader() -> ChangeRequests:
         Changes(clock=_Clock()),
         barrier=lambda _: None,
         situation=lambda: _situation("n1", "n2", "n3"),
+        running=_list,
+        who_answers=_nobody,
         removed=lambda: None,
     )
 

@@ -83,6 +83,9 @@ class FakeCatalog:
     def blob(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
+    def has_blob_file(self, name: BlobId) -> bool:
+        return name in self.rows
+
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
         return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
 

@@ -135,6 +135,7 @@ class Bed:
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
             on_lost=self._lost,
+            scan_catalog=lambda: asyncio.sleep(0),
             self_id=N1,
             clock=SystemClock(),
             memory=ScrubMemory(self.directory / "scrub", N1),

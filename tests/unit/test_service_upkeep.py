@@ -104,6 +104,7 @@ async def _nothing() -> None:
 class Bed:
     def __init__(self) -> None:
         self.catalog, self.files, self.clock = FakeCatalog(), FakeFiles(), ManualClock()
+        self.has_only_copy = False
         self.upkeep = Upkeep(
             access=cast(CatalogAccess, self.catalog),
             members=cast(MemberAddresses, Members()),
@@ -112,6 +113,7 @@ class Bed:
             unlink_delay_s=10.0,
             sweep_period_s=60.0,
             remove_unread=_nothing,
+            has_only_copy=lambda: self.has_only_copy,
         )
 
     def unlink(self) -> None:
@@ -221,6 +223,20 @@ def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
     bed.files.pinned.clear()
     bed.clock.advance(11)
     bed.unlink()
+
+    assert bed.files.here == set()
+
+
+def test_nothing_is_swept_beside_the_only_copy_of_some_writes() -> None:
+    """P1: the catalog in quarantine names these files."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor, bed.has_only_copy = {blob(5)}, 10, True
+    bed.sweep()
+    assert bed.files.here == {blob(5)}
+
+    bed.has_only_copy = False
+    bed.clock.advance(600.0)
+    bed.sweep()
 
     assert bed.files.here == set()
 

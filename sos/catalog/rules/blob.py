@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import groupby
 
 from sos.catalog.answers import Done, Rejection
 from sos.catalog.commands import Position, RaiseSweepFloor, ReportHolders
@@ -10,6 +11,7 @@ from sos.catalog.keys import first_index_of
 from sos.catalog.model import BlobBody, BlobId, BlobRecord, Body, InlineBody, Member
 from sos.catalog.rules.view import (
     AddBlob,
+    AddHolder,
     AddInline,
     AddOwed,
     CatalogView,
@@ -141,20 +143,20 @@ def decide_report_holders(
     writes: list[Write] = [SetReportSequence(node, command.sequence)]
     holds = dict.fromkeys(command.gained, True)
     holds.update(dict.fromkeys(command.lost, False))
-    for blob, has_copy in holds.items():
-        record = view.blob(blob)
-        if record is None or record.inline:
-            continue
-        if (node in record.holders) == has_copy:
-            if is_member and command.owes_lost and not has_copy:
-                writes.append(AddOwed(node, blob, record.size_bytes))
-            continue
+    # In the order of the command: the digest of every release covers the rows in it.
+    for has_copy, blobs in groupby(holds, holds.__getitem__):
         if has_copy:
-            writes.append(ReplaceBlob(record.held_by((*record.holders, node))))
-            writes.append(RemoveOwed(node, blob))
-        else:
-            writes.append(ReplaceBlob(record.held_by(h for h in record.holders if h != node)))
-            if is_member:
+            writes.append(AddHolder(node, tuple(blobs)))
+            continue
+        for blob in blobs:
+            record = view.blob(blob)
+            if record is None or record.inline:
+                continue
+            was_held = node in record.holders
+            if was_held:
+                others = tuple(holder for holder in record.holders if holder != node)
+                writes.append(ReplaceBlob(replace(record, holders=others)))
+            if is_member and (was_held or command.owes_lost):
                 writes.append(AddOwed(node, blob, record.size_bytes))
     return Decision(Done(), writes)
 

@@ -224,6 +224,14 @@ class ReplaceBlob:
 
 
 @value(kw_only=False)
+class AddHolder:
+    """``node`` holds ``blobs`` and owes them no more; no change for one that is not in files, or that it held before."""
+
+    node: NodeId
+    blobs: tuple[BlobId, ...]
+
+
+@value(kw_only=False)
 class ForgetBlob:
     """The last reference went: the row goes, nodes may unlink the file, the id is never named again."""
 
@@ -290,6 +298,7 @@ Write = (
     | RemoveInline
     | AddBlob
     | ReplaceBlob
+    | AddHolder
     | ForgetBlob
     | AddOwed
     | RemoveOwed

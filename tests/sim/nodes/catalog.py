@@ -7,6 +7,7 @@ business of the crash tests.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -24,6 +25,7 @@ from sos.catalog.environment import (
 )
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
+from tests.faults.simdisk import PlannedFault
 
 _PAGE_BYTES: Final = 4096
 OldMeta = tuple[Path, int, bytes]  # file, offset, and what stood there
@@ -103,6 +105,7 @@ class ObservedStore:
         self.inner = inner
         self.meta: OldMeta | None = None
         self.held_index = 0  # before the entry that is told
+        self.sync_error: PlannedFault | None = None  # of the next commit
         self._observe = observe
 
     def __getattr__(self, name: str) -> Any:
@@ -124,6 +127,8 @@ class ObservedStore:
     def commit(self) -> None:
         if self.inner._batch is None:
             return
+        if self.sync_error is not None:
+            self.inner._batch.commit = self._fail_sync  # type: ignore[method-assign]
         path = self.inner._path() / DATA_FILE
         with path.open("rb") as file:
             before = file.read(2 * _PAGE_BYTES)
@@ -131,6 +136,12 @@ class ObservedStore:
         # Transactions write the two meta pages in turn.
         offset = self.inner._environment.info()["last_txnid"] % 2 * _PAGE_BYTES
         self.meta = (path, offset, before[offset : offset + _PAGE_BYTES])
+
+    def _fail_sync(self) -> None:
+        """As LMDB does before it writes its meta page."""
+        assert self.sync_error is not None
+        self.sync_error.hits += 1
+        raise LmdbError(f"mdb_txn_commit: {os.strerror(errno.EIO)}")
 
     def sync(self) -> None:
         self.inner.sync()

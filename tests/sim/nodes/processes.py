@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, cast
 
-from sos.catalog.store import verify_snapshot
+from sos.catalog.store import check_sum, verify_snapshot
 from sos.core import start
 from sos.core.process import CoreProcess
 from sos.disk import start_refusal
@@ -170,6 +170,7 @@ class SimGateway:
             disk=self.disk,
             open_reader=lambda _: SharedReader(machine.catalog),
             verify_copy=_verify,
+            scan_catalog=self._scan,
             die=self._die,
         )
         stack = AsyncExitStack()
@@ -187,6 +188,11 @@ class SimGateway:
         self.parts = gateway
         link.set_serving()
         machine.world.note(f"{machine.name} gateway {self.number} serves")
+
+    async def _scan(self, directory: Path) -> None:
+        """As ``scan_running``, in this process."""
+        with SharedReader(self.machine.catalog).view() as view:
+            check_sum(view, directory)
 
     def _die(self, error: FatalStop) -> NoReturn:
         self.machine.exits(self.loop, error.exit_code, str(error))

@@ -1,0 +1,168 @@
+"""A catalog of which no record but small bodies is damaged, written anew without those, for `sos recover` (docs/decisions/0095).
+
+Each such body becomes a blob in files that nobody holds: what names it stays, answers with an integrity error, and is
+listed by the scrub. ``python -m sos.catalog.mending DIR`` writes the generation after the one in use, which stays in use.
+It prints a ``Mended`` as JSON; as with ``probe``, LMDB may end it by a signal.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from sos.catalog import keys, records, upload_records
+from sos.catalog.audit import audit, is_pointer
+from sos.catalog.environment import (
+    DATA_FILE,
+    Environment,
+    LmdbError,
+    Transaction,
+    begin,
+    check_length,
+    generation_directory,
+    make_generation,
+    meaning_of,
+    open_copy,
+    open_writer,
+    read_pointer,
+    sync_path,
+)
+from sos.catalog.model import BlobId, BlobRecord, ObjectRecord, PartRecord
+from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, record_hash, unseal
+from sos.catalog.rules.view import AddBlob, AddOwed
+from sos.catalog.seeking import rows_of
+from sos.catalog.store import check_format
+from sos.catalog.views import View
+from sos.catalog.writer import RowWriter
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
+
+_ROWS: Final = 10_000  # of one transaction: up to 160 MB
+_TOLD_ROWS: Final = 200_000
+_NO_CRC: Final = bytes(8)
+
+
+class Mended(NamedTuple):
+    """``last_index``, ``last_term``: where it stands. ``adds_up``: by the record sum, nothing else is missing or of another time."""
+
+    last_index: int
+    last_term: int
+    bodies_lost: int
+    adds_up: bool
+
+
+def mend(directory: Path) -> Mended:
+    """Raises: Corruption, LmdbError, OSError."""
+    generation = read_pointer(directory)
+    file = generation_directory(directory, generation) / DATA_FILE
+    path = make_generation(directory, generation + 1)
+    with closing(open_copy(file)) as old, closing(open_writer(path)) as new:
+        check_length(old, file)
+        copied, left_out = _copy_sound(begin(old), new)
+        with View(begin(new), 0) as view:
+            check_format(view)
+            state = view.state()
+        adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
+        transaction = begin(new, write=True)
+        count = _Mender(transaction, replace(state, record_sum=copied)).give_up_missing()
+        if not (
+            adds_up or count
+        ):  # a body's checksum may be damaged with it; nothing else explains that
+            raise Corruption("records are missing or of another time")
+        audit(transaction, _refuse, lambda number: _tell("checking", number))
+        transaction.commit()
+        new.sync(True)
+    sync_path(path)
+    return Mended(state.index, state.term, count, adds_up)
+
+
+def _copy_sound(source: Transaction, target: Environment) -> tuple[int, int]:
+    """All rows but damaged bodies; what those that were copied add to the record sum, and the others. Raises: Corruption."""
+    rows, copied, left_out = enumerate(rows_of(source, b"", b"\x00")), 0, 0
+    while page := list(islice(rows, _ROWS)):
+        transaction = begin(target, write=True)
+        for number, (row_key, value) in page:
+            _tell("copying", number)
+            if _is_damaged_body(row_key, value):
+                left_out += int.from_bytes(value[:CHECKSUM_BYTES], "big")
+            elif not transaction.put(row_key, value, append=True):
+                raise Corruption(f"{keys.describe(row_key)}: out of order")
+            elif row_key != keys.STATE_KEY:
+                copied += record_hash(value)
+        transaction.commit()
+    return copied, left_out
+
+
+def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
+    """Raises: Corruption, for another row that is damaged."""
+    try:
+        unseal(row_key, value)
+    except Corruption:
+        if row_key.startswith(keys.INLINE):
+            return True
+        raise
+    return False
+
+
+class _Mender(RowWriter):
+    def give_up_missing(self) -> int:
+        """Make a blob without holders of each small body that is named and not there; how many."""
+        references: Counter[tuple[BlobId, int]] = Counter()
+        for row_key, record in list(self._bereft()):
+            assert record.blob is not None
+            references[record.blob, record.size_bytes] += 1
+            if isinstance(record, PartRecord):
+                self._replace(row_key, upload_records.encode_part(replace(record, inline=False)))
+            else:
+                self._replace(row_key, records.encode_object(replace(record, inline=False)))
+        for (blob, size_bytes), count in references.items():
+            lost = BlobRecord(
+                blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=count, inline=False
+            )
+            self.perform(AddBlob(lost))
+            for member in self.members():
+                self.perform(AddOwed(member.node, blob, size_bytes))
+        self.finish()
+        return len(references)
+
+    def _bereft(self) -> Iterator[tuple[bytes, ObjectRecord | PartRecord]]:
+        """Rows that name a small body which is not there."""
+        for table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION, keys.PART):
+            decode = upload_records.decode_part if table == keys.PART else records.decode_object
+            for row_key, value in self._rows(table, table):
+                if table in (keys.OBJECT, keys.OBJECT_DEEP) and is_pointer(row_key, keys.OBJECT):
+                    continue
+                record = decode(row_key, value)
+                if record.inline and record.blob and self.inline_row(record.blob) is None:
+                    yield row_key, record
+
+
+def _refuse(where: str, what: str) -> None:
+    raise Corruption(f"{where} {what}".strip())
+
+
+def _tell(doing: str, rows: int) -> None:
+    if rows and rows % _TOLD_ROWS == 0:
+        sys.stderr.write(f"{doing} the catalog: {rows:,} records\n")
+
+
+def main() -> int:
+    """The exit code of the child; the reason for another one than 0 is on standard output, too."""
+    try:
+        mended = mend(Path(sys.argv[1]))
+    except (Corruption, LmdbError, OSError) as error:
+        sys.stdout.write(f"{error}\n")
+        meaning = meaning_of(error) if isinstance(error, LmdbError) else error
+        return EXIT_DAMAGE if isinstance(meaning, Corruption | FileNotFoundError) else EXIT_DISK
+    sys.stdout.write(json.dumps(mended))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
