@@ -26,7 +26,7 @@ from sos.catalog.codec import (
 from sos.catalog.commands import Operation, Position
 from sos.catalog.environment import Transaction
 from sos.catalog.model import AccessKeyRecord, FormationRecord, Member, Removal
-from sos.catalog.records import CHECKSUM_BYTES, State
+from sos.catalog.records import State
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey
 from sos.catalog.upload_writer import UploadWriter
@@ -145,8 +145,9 @@ class Batch(UploadWriter):
         value = self._take(keys.requests_of_key(index))
         if value is None:
             return
-        for start in range(CHECKSUM_BYTES, len(value), _REQUEST_BYTES):
-            removed = self._take(keys.REQUEST + value[start : start + _REQUEST_BYTES])
+        ids = records.unseal(keys.requests_of_key(index), value)
+        for start in range(0, len(ids), _REQUEST_BYTES):
+            removed = self._take(keys.REQUEST + ids[start : start + _REQUEST_BYTES])
             assert removed is not None, "a remembered request has no result"
 
     def _advance_chain(self, index: int, term: int) -> None:

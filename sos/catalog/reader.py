@@ -8,8 +8,6 @@ from sos.catalog.environment import (
     Environment,
     LmdbError,
     MapResizedError,
-    Transaction,
-    begin,
     copy_environment,
     generation_directory,
     meaning_of,
@@ -17,7 +15,7 @@ from sos.catalog.environment import (
     read_pointer,
     used_bytes,
 )
-from sos.catalog.views import View
+from sos.catalog.views import View, open_view
 from sos.errors import SosError
 
 _REOPENS_MAX = 10
@@ -84,20 +82,11 @@ class CatalogReader:
         self._environment.close()
 
     def _begin(self) -> View:
-        transaction: Transaction | None = None
         try:
-            try:
-                transaction = begin(self._environment)
-            except MapResizedError:
-                self._environment.set_mapsize(0)  # adopt what the writer made of it
-                transaction = begin(self._environment)
-            return View(transaction, self._generation)
-        except BaseException as error:
-            if transaction is not None:
-                transaction.abort()
-            if isinstance(error, LmdbError) and (meaning := meaning_of(error)) is not None:
-                raise meaning from error
-            raise
+            return open_view(self._environment, self._generation)
+        except MapResizedError:
+            self._environment.set_mapsize(0)  # adopt what the writer made of it
+            return open_view(self._environment, self._generation)
 
     def _open_current(self) -> tuple[int, Environment]:
         """Open what the pointer names; it may be replaced, and its directory removed, in between."""

@@ -32,7 +32,7 @@ from sos.catalog.environment import (
 )
 from sos.catalog.model import FormationRecord
 from sos.catalog.records import State
-from sos.catalog.views import View
+from sos.catalog.views import View, open_view
 from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
@@ -205,8 +205,8 @@ class CatalogStore:
         return self._generation
 
     def view(self) -> View:
-        """The catalog as it is now; also in other threads."""
-        return View(begin(self._environment), self._generation)
+        """The catalog as it is now; also in other threads. Raises: Corruption, Unavailable."""
+        return open_view(self._environment, self._generation)
 
     def members(self) -> MemberList:
         """The member list in force, and the index of the entry that set it."""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from sos.catalog.answers import UploadPage
 from sos.catalog.environment import Transaction
-from sos.catalog.keys import UPLOADS, successor, upload_key
+from sos.catalog.keys import UPLOADS, describe, successor, upload_key
 from sos.catalog.model import UploadId, UploadRecord
 from sos.catalog.pages import common_prefix, rows_under
 from sos.catalog.upload_records import decode_upload, decode_uploads_of
+from sos.errors import Corruption
 
 
 def list_uploads(
@@ -85,5 +86,6 @@ class _Page:
 def _need(transaction: Transaction, upload: UploadId) -> UploadRecord:
     row_key = upload_key(upload)
     value = transaction.get(row_key)
-    assert value is not None, "an upload that its key lists has a row"
+    if value is None:
+        raise Corruption(f"{describe(row_key)}: its key lists it, and it has no row")
     return decode_upload(row_key, value)

@@ -26,7 +26,7 @@ from sos.catalog.answers import (
     VersionPosition,
 )
 from sos.catalog.codec import decode_formation, decode_member_list
-from sos.catalog.environment import LmdbError, Transaction, meaning_of
+from sos.catalog.environment import Environment, LmdbError, Transaction, begin, meaning_of
 from sos.catalog.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -50,7 +50,7 @@ from sos.catalog.model import (
 )
 from sos.catalog.pages import list_keys, rows_from
 from sos.catalog.records import SUM_MODULUS, State, record_hash, unseal
-from sos.catalog.seeking import check_absent, check_row, rows_of
+from sos.catalog.seeking import check_absent, check_row, rows_of, seek
 from sos.catalog.upload_pages import list_uploads
 from sos.catalog.version_pages import list_versions
 from sos.errors import Corruption
@@ -69,15 +69,19 @@ class RowReader:
         self._transaction = transaction
         self._get = transaction.get
 
-    def _row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
+    def _value(self, row_key: bytes) -> bytes | None:
+        """What is stored, unchecked; None is certain. Raises: Corruption."""
         value = self._get(row_key)
         if value is None:
             check_absent(self._transaction, row_key)
-            return None
-        return decode(row_key, value)
+        return value
+
+    def _row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
+        value = self._value(row_key)
+        return None if value is None else decode(row_key, value)
 
     def _new_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
-        """As ``_row``, under an id that each write finds absent: no answer to a client rests on that alone."""
+        """As ``_row``, where None is the rule and costs too much to check: for the ids that each write brings."""
         value = self._get(row_key)
         return None if value is None else decode(row_key, value)
 
@@ -89,7 +93,7 @@ class RowReader:
 
     def has_manifest(self, upload: UploadId) -> bool:
         """Whether an object consists of the parts of this upload; it is the last that goes with them."""
-        return self._get(keys.manifest_key(upload)) is not None
+        return self._value(keys.manifest_key(upload)) is not None
 
     def _rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """(database key, value) of a table from ``start`` on."""
@@ -123,11 +127,14 @@ class RowReader:
         """How many noncurrent versions are newer than this one, counted up to ``limit``, and the nearest of them."""
         table = keys.version_prefix(bucket_id, key.encode())
         cursor = self._transaction.cursor()
-        if not cursor.set_range(keys.version_key(bucket_id, key.encode(), order)):
+        if not seek(cursor, keys.version_key(bucket_id, key.encode(), order)):
             return 0, None
         count = 0
         nearest: ObjectRecord | None = None
-        while count < limit and cursor.prev() and cursor.key().startswith(table):
+        while count < limit and cursor.prev():
+            unseal(cursor.key(), cursor.value())
+            if not cursor.key().startswith(table):
+                break
             if nearest is None:
                 nearest = records.decode_object(cursor.key(), cursor.value())
             count += 1
@@ -183,16 +190,22 @@ class RowReader:
         if record is not None:
             return record
         row = self.inline_row(blob)
-        if row is None:
+        if row is None:  # who hears this unlinks the file
+            check_absent(self._transaction, keys.blob_key(blob))
+            check_absent(self._transaction, keys.inline_key(blob))
             return None
         count, data = records.decode_inline(*row)
         return BlobRecord(
             blob=blob, size_bytes=len(data), crc64=b"", reference_count=count, inline=True
         )
 
+    def is_taken(self, blob: BlobId) -> bool:
+        """Whether a blob of either kind has this id, which a write brings; as ``_new_row``."""
+        return self._get(keys.blob_key(blob)) is not None or self.inline_row(blob) is not None
+
     def has_blob_file(self, blob: BlobId) -> bool:
         """Whether ``blob`` is counted, and lies in files. The row is not read."""
-        return self._get(keys.blob_key(blob)) is not None
+        return self._value(keys.blob_key(blob)) is not None
 
     def inline_body(self, blob: BlobId) -> bytes | None:
         """The bytes of an inline blob."""
@@ -249,9 +262,7 @@ class RowReader:
 
     def member_copies(self, node: NodeId) -> MemberCopies | None:
         """What is known of a node's copies; None for a node that is no member and never reported."""
-        row_key = keys.member_key(node)
-        value = self._get(row_key)
-        return None if value is None else records.decode_member(node, row_key, value)
+        return self._row(keys.member_key(node), partial(records.decode_member, node))
 
     def report_sequence(self, node: NodeId) -> int:
         """Of the node's last accepted report; 0 before the first."""
@@ -560,6 +571,20 @@ class View(RowReader):
             if row_key != keys.STATE_KEY:
                 total += record_hash(value)
         return total % SUM_MODULUS
+
+
+def open_view(environment: Environment, generation: int) -> View:
+    """Raises: Corruption, Unavailable, in place of what LMDB raised; LmdbError, where that has no such meaning."""
+    transaction: Transaction | None = None
+    try:
+        transaction = begin(environment)
+        return View(transaction, generation)
+    except BaseException as error:
+        if transaction is not None:
+            transaction.abort()
+        if isinstance(error, LmdbError) and (meaning := meaning_of(error)) is not None:
+            raise meaning from error
+        raise
 
 
 _last_state: tuple[bytes, State] | None = None

@@ -26,6 +26,7 @@ from sos.catalog.model import (
 )
 from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, State, checksum, record_hash, seal
 from sos.catalog.rules import view as writes
+from sos.catalog.seeking import check_absent
 from sos.catalog.views import RowReader
 from sos.levels import FOURTH
 from sos.packing import pack
@@ -142,7 +143,9 @@ class RowWriter(RowReader):
     def _take(self, row_key: bytes) -> bytes | None:
         """Remove a row; its value, None if it was not there."""
         value = self._pop(row_key)
-        if value is not None:
+        if value is None:
+            check_absent(self._transaction, row_key)
+        else:
             self._sum -= record_hash(value)
             self._trail.append(b"-" + value[:CHECKSUM_BYTES])
         return value
@@ -153,7 +156,10 @@ class RowWriter(RowReader):
         if not cursor.set_range(table):
             return None
         row_key = cursor.key()
-        return row_key if row_key.startswith(table) else None
+        if not row_key.startswith(table):
+            return None
+        records.unseal(row_key, cursor.value())  # what such a key names is let go
+        return row_key
 
     # --- writes of rules --------------------------------------------------------------------------
     def _write_bucket(self, write: writes.PutBucket) -> None:
@@ -260,7 +266,7 @@ class RowWriter(RowReader):
         settled = settled_bytes = 0
         for blob in write.blobs:
             row_key = keys.blob_key(blob)
-            before = self._get(row_key)
+            before = self._value(row_key)
             if before is None or (held := records.with_holder(row_key, before, node)) is None:
                 continue
             body, size_bytes = held

@@ -292,6 +292,9 @@ class CoreProcess:
             text = "".join(traceback.format_exception(error))
             log.error("core.bug", why=repr(error), traceback=text, exit_code=code)
         try:
+            # Damage may look like a bug, and a start reads little of a large catalog; so does `sos recover`.
+            if code in (EXIT_DAMAGE, EXIT_BUG):
+                suspect(self._catalog)
             if code == EXIT_DAMAGE:
                 self._note_damage(str(error))
             if isinstance(error, MajorityForgot):
@@ -303,8 +306,6 @@ class CoreProcess:
         """The next start comes back as a wiped member, if there is somebody to heal it."""
         if self._directory.damage is not None:
             return  # it is noted, and no other one has begun
-        # For the only member, and for `sos recover`: a start reads little of a large catalog.
-        suspect(self._catalog)
         listed = self._listed
         if self._member is not None:
             listed = {NodeId(member.node) for member in self._member.raft.members.members}

@@ -5,6 +5,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from sos.errors import Corruption
+
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
@@ -77,11 +79,11 @@ def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int)
         return None
     if part.inline:
         data = view.inline_body(part.blob)
-        return None if data is None else Segment(start, stop, data, None, len(data), b"", ())
-    blob = view.blob(part.blob)
-    if blob is None:
-        return None
-    return Segment(start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders)
+        if data is not None:
+            return Segment(start, stop, data, None, len(data), b"", ())
+    elif (blob := view.blob(part.blob)) is not None:
+        return Segment(start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders)
+    raise Corruption(f"the blob {part.blob.hex()} of a part has no row")
 
 
 class SourceStream(NamedTuple):

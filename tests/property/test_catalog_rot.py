@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import random
 import re
 import signal
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -16,7 +17,8 @@ from pathlib import Path
 import pytest
 
 from sos.catalog import keys
-from sos.catalog.model import BlobId
+from sos.catalog.commands import Command
+from sos.catalog.model import BlobId, Body
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
@@ -25,7 +27,9 @@ from sos.suspicion import suspect
 from tests.unit.catalog_samples import (
     Log,
     blob_body,
+    blob_id,
     create_bucket,
+    delete,
     formation,
     inline_body,
     put,
@@ -110,6 +114,52 @@ def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
                 probe(tmp_path)
 
 
+@pytest.mark.parametrize("body", [blob_body, inline_body])
+def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body]) -> None:
+    """P13: the sweep unlinks what has no row, and a member calls it forgotten; a delete ended the core as for a bug."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket(), *(put(_name(number), body(number)) for number in range(9)))
+    blob = blob_id(4)
+    _rot_key(tmp_path, (keys.blob_key if body is blob_body else keys.inline_key)(blob))
+
+    with store.view() as view, pytest.raises(Corruption):
+        view.blob(blob)
+    _ends_damaged(store, log, delete(_name(4)))
+
+
+def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path) -> None:
+    """Scenario 50: no client has to ask for it."""
+    store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log()
+    run(store, log, create_bucket())
+    run(store, log, put("first"))
+    _rot_key(tmp_path, keys.REQUEST + b"session1" + (1).to_bytes(8, "big"), at=-5)
+    _ends_damaged(store, log, put("second"))
+
+
+def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1) -> None:
+    """In place: the store has the file open."""
+    rotten = bytearray(row_key)
+    rotten[at] ^= 0x40
+    with (catalog / "1" / "data.mdb").open("r+b") as file:
+        for found in re.finditer(re.escape(row_key), file.read()):
+            os.pwrite(file.fileno(), rotten, found.start())
+
+
+def _ends_damaged(store: CatalogStore, log: Log, command: Command) -> None:
+    with closing(store), pytest.raises(FatalStop) as stopped:
+        run(store, log, command)
+    assert stopped.value.exit_code == EXIT_DAMAGE
+
+
+def test_zeroed_pages_are_damage_to_the_core_too(tmp_path: Path) -> None:
+    """Scenario 51: it looks at its catalog every second, and ended as for a bug."""
+    file = tmp_path / "1" / "data.mdb"
+    with closing(CatalogStore.create(tmp_path, formation())) as store, file.open("r+b") as opened:
+        os.pwrite(opened.fileno(), bytes(file.stat().st_size - 8192), 8192)
+        with pytest.raises(Corruption):
+            store.view()
+
+
 def test_a_page_that_a_write_finds_damaged_is_no_error_of_the_disk(tmp_path: Path) -> None:
     """Scenario 51: a start reads little of a large catalog, and would meet the same entry again and again."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
@@ -120,11 +170,7 @@ def test_a_page_that_a_write_finds_damaged_is_no_error_of_the_disk(tmp_path: Pat
         opened.seek(opened.read().index(_name(75).encode()) // 4096 * 4096)
         opened.write(bytes(4096))
 
-    with pytest.raises(FatalStop) as stopped:
-        run(store, log, put(_name(75)))
-
-    assert stopped.value.exit_code == EXIT_DAMAGE
-    store.close()
+    _ends_damaged(store, log, put(_name(75)))
 
 
 def test_a_large_catalog_is_read_in_full_when_it_is_suspect(

@@ -39,7 +39,7 @@ def write_quorum(members: tuple[Member, ...]) -> int:
 
 def decide_naming(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
     """Whether a command may name a blob that is not in the catalog yet, and the rows that makes (protocols.md, 4)."""
-    if view.blob(body.blob) is not None or view.was_forgotten(body.blob):
+    if view.is_taken(body.blob) or view.was_forgotten(body.blob):
         return Rejection.BLOB_ALREADY_NAMED
     if first_index_of(body.blob) < view.sweep_floor():
         return Rejection.BLOB_BELOW_FLOOR
@@ -67,7 +67,7 @@ def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]
     if body is None:
         return []
     if isinstance(body, InlineBody):
-        if view.blob(body.blob) is not None:
+        if view.is_taken(body.blob):
             return Rejection.BLOB_ALREADY_NAMED
         return [AddInline(body.blob, body.data)]
     return decide_naming(view, body)

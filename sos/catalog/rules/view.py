@@ -78,6 +78,10 @@ class CatalogView(Protocol):
         """A counted blob of either kind."""
         ...
 
+    def is_taken(self, blob: BlobId) -> bool:
+        """Whether there is one; for ids that are expected to be new."""
+        ...
+
     def was_forgotten(self, blob: BlobId) -> bool:
         """Whether a blob that lay in files was forgotten; known as long as the sweep floor lies below its id."""
         ...
