@@ -793,7 +793,7 @@ def test_what_lmdb_tells_a_reader(
     def fail(*_: object, **__: object) -> None:
         raise raised("at its start")
 
-    monkeypatch.setattr("sos.catalog.reader.begin", fail)
+    monkeypatch.setattr("sos.catalog.views.begin", fail)
     with pytest.raises(expected):
         reader.view()
     monkeypatch.setattr("sos.catalog.reader.open_reader", fail)
