@@ -277,3 +277,15 @@ class CopyPoint:
     index: int
     term: int
     size_bytes: int
+
+
+class Mended(NamedTuple):
+    """A catalog that was written anew (``mending``).
+
+    ``last_index``, ``last_term``: where it stands. ``adds_up``: by the record sum, nothing else is missing or of another time.
+    """
+
+    last_index: int
+    last_term: int
+    bodies_lost: int
+    adds_up: bool

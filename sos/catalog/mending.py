@@ -15,9 +15,10 @@ from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from sos.catalog import keys, records, upload_records
+from sos.catalog.answers import Mended
 from sos.catalog.audit import audit, is_pointer
 from sos.catalog.environment import (
     DATA_FILE,
@@ -48,15 +49,6 @@ _TOLD_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
 
-class Mended(NamedTuple):
-    """``last_index``, ``last_term``: where it stands. ``adds_up``: by the record sum, nothing else is missing or of another time."""
-
-    last_index: int
-    last_term: int
-    bodies_lost: int
-    adds_up: bool
-
-
 def mend(directory: Path) -> Mended:
     """Raises: Corruption, LmdbError, OSError."""
     generation = read_pointer(directory)
@@ -71,9 +63,8 @@ def mend(directory: Path) -> Mended:
         adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
         count = _Mender(transaction, replace(state, record_sum=copied)).give_up_missing()
-        if not (
-            adds_up or count
-        ):  # a body's checksum may be damaged with it; nothing else explains that
+        # A body's checksum may be damaged with it; nothing else explains a wrong sum.
+        if not (adds_up or count):
             raise Corruption("records are missing or of another time")
         audit(transaction, _refuse, lambda number: _tell("checking", number))
         transaction.commit()

@@ -25,7 +25,6 @@ from sos.catalog.environment import (
     begin,
     check_length,
     generation_directory,
-    meaning_of,
     open_writer,
     read_pointer,
 )
@@ -83,11 +82,8 @@ def _check_suspect(view: View, path: Path) -> None:
 
 def check_running(directory: Path) -> None:
     """Every record of one moment, and their sum. Raises: Corruption, Unavailable, LmdbError."""
-    try:
-        with closing(CatalogReader(directory)) as reader, reader.view() as view:
-            check_sum(view, directory)
-    except LmdbError as error:
-        raise meaning_of(error) or error from None
+    with closing(CatalogReader(directory)) as reader, reader.view() as view:
+        check_sum(view, directory)
 
 
 def main() -> int:

@@ -316,6 +316,6 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
         return []  # somebody deletes it at this moment
     return [
         f"{aside.path} {quarantine.KEPT_WORDS} ({aside.why}): keep it until {until}"
-        + (_NOT_SWEPT if aside.why.startswith(quarantine.ONLY_COPY) else "")
+        + (_NOT_SWEPT if aside.is_only_copy else "")
         for aside in asides
     ]

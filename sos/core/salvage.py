@@ -17,6 +17,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
+from sos.catalog.answers import Mended
 from sos.catalog.codec import decode_formation, encode_formation
 from sos.catalog.environment import (
     DATA_FILE,
@@ -25,7 +26,6 @@ from sos.catalog.environment import (
     remove_generations,
     write_pointer,
 )
-from sos.catalog.mending import Mended
 from sos.catalog.store import CatalogStore
 from sos.child import child_command
 from sos.clock import Clock
@@ -57,7 +57,7 @@ class Salvage:
     """``damage``: what was found. ``applied``: (index, term) of the last entry in the catalog that it goes on with.
 
     ``is_whole``: the catalog alone is damaged. Whatever else was found, entries that this node acknowledged may be gone.
-    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``mending.Mended``.
+    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``Mended``.
     """
 
     damage: str

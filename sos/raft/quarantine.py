@@ -58,6 +58,11 @@ class PutAside:
     path: str
     why: str
 
+    @property
+    def is_only_copy(self) -> bool:
+        """Whether it has writes that no other catalog has."""
+        return self.why.startswith(ONLY_COPY)
+
 
 # --- the note -------------------------------------------------------------------------------------
 def leave_note(disk: Disk, path: str, note: Note) -> None:
@@ -123,7 +128,7 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
 
 def has_only_copy(disk: Disk, path: str) -> bool:
     """Whether a catalog in quarantine names what no other does. Raises: OSError."""
-    return any(aside.why.startswith(ONLY_COPY) for aside in list_aside(disk, path))
+    return any(aside.is_only_copy for aside in list_aside(disk, path))
 
 
 def quarantine_name(wall_ms: int, incarnation: str) -> str:
@@ -149,7 +154,7 @@ def made_by(aside: PutAside) -> str:
 
 def drop_oldest(disk: Disk, path: str) -> None:
     """Keep the newest two, for a node that is a member again: what lies there longer was healed. Raises: OSError."""
-    asides = [one for one in list_aside(disk, path) if not one.why.startswith(ONLY_COPY)]
+    asides = [one for one in list_aside(disk, path) if not one.is_only_copy]
     for aside in asides[:-KEPT]:
         remove_content(disk, aside.path)
         disk.rmdir(aside.path)

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from sos.service.members import MemberAddresses
 
 ROUTE: Final = "/object"
-_VERSION_ROUTE: Final = "/object/version"  # an older release would answer with the current one
+_VERSION_ROUTE: Final = "/object/version"  # an older release takes no longer question at ROUTE
 _PARTS_ROUTE: Final = "/object/parts"
 T = TypeVar("T")
 _ROW_KEY: Final = b"object"  # what the record is sealed under on its way

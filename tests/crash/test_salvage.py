@@ -304,7 +304,7 @@ def test_a_command_that_was_cut_short_is_repeated(
             epochs.add(_epoch(path))
         else:
             assert epochs == {_epoch(path)}
-            assert at > (1 if damage is _damage_identity else 7)
+            assert at > (1 if damage is _damage_identity else 7 if damage is _damage_body else 8)
             return
 
 

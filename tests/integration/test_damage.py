@@ -259,9 +259,8 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
-    with ThreadPoolExecutor(
-        5
-    ) as threads:  # all before the first report of the damage ends the core
+    # All before the first report of the damage ends the core.
+    with ThreadPoolExecutor(5) as threads:
         version = threads.submit(request, node, "GET", f"/{BUCKET}/body", query="versionId=null")
         part = threads.submit(request, node, "GET", f"/{BUCKET}/parts", query="partNumber=1")
         replies = list(threads.map(lambda key: get(node, key), bodies))
