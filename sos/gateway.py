@@ -158,7 +158,7 @@ def main() -> None:
             raise SystemExit(EXIT_DISK) from error
         if not is_no_space(error):
             raise
-        # not the code of a disk error, which ends the node: the supervisor tries again every second
+        # not the code of a disk error, which ends the node: the supervisor tries again and again
         log.error("gateway.disk.full", reason=str(error))
         raise SystemExit(1) from error
     except FatalStop as error:

@@ -23,9 +23,11 @@ from rich.console import Console
 from sos.admin.client import ask
 from sos.cli.paste import show_endpoints
 from sos.cli.progress import Progress
+from sos.clock import SystemClock
 from sos.config import Address, Config, load
 from sos.errors import StartRefused
-from sos.supervisor import Node, NodePhase, Supervision, prepare_directory
+from sos.launcher import SystemLauncher, prepare_directory
+from sos.supervisor import Node, NodePhase, Supervision
 
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0
@@ -231,18 +233,14 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
     memory = os.path.join(directory, _MEMORY)
     is_first = not os.path.exists(memory)
     configs: list[Config] = []
+    nodes: list[Node] = []
     try:
         configs = _configs(count, directory, s3_port, admin_port)
-        nodes = [
-            Node(
-                config,
-                log_path=os.path.join(directory, f"{config.node.name}.log"),
-                flags=_PORT_FLAGS,
-            )
-            for config in configs
-        ]
-        for node in nodes:
-            node.open()
+        for config in configs:
+            log_path = os.path.join(directory, f"{config.node.name}.log")
+            launcher = SystemLauncher(config, log_path=log_path, flags=_PORT_FLAGS)
+            launcher.open()
+            nodes.append(Node(config, launcher, SystemClock()))
     except StartRefused:
         if is_first:
             with suppress(OSError):

@@ -47,8 +47,8 @@ class Path:
 class Run:
     """One run of a path with one fault."""
 
-    def __init__(self, path: Path, seed: int = 1) -> None:
-        self.cluster = Cluster(seed, nodes=path.nodes)
+    def __init__(self, path: Path, seed: int = 1, cluster_type: type[Cluster] = Cluster) -> None:
+        self.cluster = cluster_type(seed, nodes=path.nodes)
         self.machine = self.cluster.machines[path.node]
         self.stored: dict[str, str] = {}  # key -> ETag of what was acknowledged, "" for a delete
         self.asked: Machine | None = None  # None: the last one that serves

@@ -9,13 +9,20 @@ from contextlib import closing
 import pytest
 
 from tests.crash.calls import PATHS, Run
+from tests.sim.nodes.cluster import Cluster
 from tests.sim.nodes.schedule import listening
 
 
 @pytest.fixture
-def run() -> Iterator[Run]:
+def cluster_type() -> type[Cluster]:
+    """A module may have another."""
+    return Cluster
+
+
+@pytest.fixture
+def run(cluster_type: type[Cluster]) -> Iterator[Run]:
     """Three nodes; ``run.machine`` is the one that ``run.ask`` asks."""
-    run = Run(PATHS["put_elsewhere"])
+    run = Run(PATHS["put_elsewhere"], cluster_type=cluster_type)
     with listening(run.cluster), closing(run.cluster):
         run.begin()
         run.cluster.keep_up(lambda: 0.2)

@@ -1,4 +1,4 @@
-"""Whole nodes whose disks are slow, full, or fail a sync. Times are virtual."""
+"""Whole nodes whose disks are slow or full. Times are virtual."""
 
 from __future__ import annotations
 
@@ -10,12 +10,10 @@ import pytest
 
 from sos.blob.layout import PINS
 from sos.catalog import upload_writer
-from sos.catalog.environment import DATA_FILE
 from sos.catalog.model import Stored, StoredHeaders
-from sos.errors import EXIT_DISK, StorageFull, Unavailable
+from sos.errors import StorageFull, Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB
-from sos.raft.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import Run, _read, _target
 from tests.sim.nodes.clients import Body, body_of
@@ -122,37 +120,6 @@ def test_below_the_reserve_only_new_writes_are_refused(
     for run.asked in machines:
         _put_s(run, f"after-{run.asked.name}")
     assert [machine.life for machine in machines] == lives
-
-
-@pytest.mark.parametrize(
-    ("operation", "part"),
-    [
-        ("fsync", "/blobs/tmp/"),
-        ("fsync_directory", "/blobs/"),
-        ("fdatasync", ".seg"),
-        ("fsync", VOTE_NAME),
-        ("fdatasync", DATA_FILE),
-    ],
-    ids=["blob", "directory", "journal", "vote", "catalog"],
-)
-def test_a_failed_sync_ends_its_process(run: Run, operation: str, part: str) -> None:
-    """Scenario 40; P19, P1: with the code of disks, at once; the power goes before anything is written again."""
-    cluster, (leader, failing, run.asked) = run.cluster, run.roles()
-    fault = failing.disk.fail(operation, 1, "eio", part=part)
-    failing.io_errors.append(fault)
-    if part == DATA_FILE:  # LMDB does not write through the simulated disk
-        assert failing.store is not None
-        failing.store.sync_error = fault
-    if part == VOTE_NAME:
-        leader.kill()
-    else:
-        run.put("struck", _BLOB_BYTES)
-
-    run.until(lambda: fault.hits > 0)
-
-    assert cluster.world.counts[f"exit_{EXIT_DISK}"] == 1
-    failing.kill(power=True)
-    run.check_everywhere()
 
 
 def test_a_member_without_room_is_not_asked_again_and_again(

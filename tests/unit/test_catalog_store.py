@@ -7,8 +7,7 @@ import signal
 import stat
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -30,6 +29,7 @@ from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop, 
 from sos.packing import pack
 from tests.faults import tmpfs
 from tests.faults.capabilities import needs
+from tests.faults.readers import reading
 from tests.unit.catalog_samples import (
     NODES,
     ROOT,
@@ -720,26 +720,10 @@ def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Pa
     assert store.clear_stale_readers() == 0
 
 
-@contextmanager
-def _reading(path: Path) -> Iterator[subprocess.Popen[str]]:
-    """A process that holds a view."""
-    script = (
-        "import sys; from sos.catalog.reader import CatalogReader;"
-        "view = CatalogReader(sys.argv[1]).view(); print('open', flush=True); sys.stdin.read()"
-    )
-    command = [sys.executable, "-c", script, str(path)]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as reader:
-        assert reader.stdout is not None
-        assert reader.stdout.readline() == "open\n"
-        yield reader
-
-
 def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:
     """P18: A killed reader pins old pages until its slot is cleared (faults.md 7, M54)."""
     store = CatalogStore.create(path, formation())
-    with _reading(path) as reader:
+    with reading(path) as reader:
         reader.kill()
         reader.wait(10)
 
@@ -751,7 +735,7 @@ def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
     """Scenario 93: stopped with a view it pins old pages, and the catalog would grow until the disk is full."""
     store = CatalogStore.create(path, formation())
     stopped = StoppedReaders(os.getpid(), looks_max=2)
-    with _reading(path) as reader, _reading(path) as other:
+    with reading(path) as reader, reading(path) as other:
         assert store.reading_processes() == {reader.pid, other.pid}
         reader.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, reader.pid, os.WSTOPPED | os.WNOWAIT)

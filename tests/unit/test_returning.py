@@ -11,7 +11,7 @@ import pytest
 
 from sos.catalog.codec import encode_formation
 from sos.catalog.model import NodeId
-from sos.clock import ManualClock, SystemIds
+from sos.clock import ManualClock, SystemClock, SystemIds
 from sos.config import Config, load
 from sos.core.only_member import OnlyMember
 from sos.core.returning import (
@@ -23,6 +23,7 @@ from sos.core.returning import (
 )
 from sos.disk import SystemDisk
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, StartRefused
+from sos.launcher import SystemLauncher
 from sos.raft.boots import PeerBoots
 from sos.raft.identity import DataDirectory, Formed, read_identity
 from sos.supervisor import Node, Supervision, _Reviver
@@ -307,7 +308,8 @@ def test_the_supervisor_starts_a_noted_node_once(
 ) -> None:
     """Only after damage, only with a note, and not again and again."""
     config = _config(tmp_path)
-    node, supervision = Node(config), Supervision.__new__(Supervision)
+    node = Node(config, SystemLauncher(config), SystemClock())
+    supervision = Supervision.__new__(Supervision)
     starts: list[None] = []
     ends: list[int] = []
     monkeypatch.setattr(node, "start", lambda: starts.append(None))

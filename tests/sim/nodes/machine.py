@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import signal
 import socket
 from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
@@ -123,14 +124,21 @@ class Machine:
     def start(self) -> None:
         """`sos serve`."""
         assert self.core is None
+        self._open_ports()
+        self.core = SimCore.start(self)
+        for number in range(self.config.node.gateways):
+            self.gateways[number] = SimGateway.start(self, number)
+
+    def _open_ports(self) -> None:
         self.life += 1
         self.world.note(f"{self.name} starts")
         self.streams.power_on(self.name)
         for listener in self._listeners:
             listener.is_open = True
-        self.core = SimCore.start(self)
-        for number in range(self.config.node.gateways):
-            self.gateways[number] = SimGateway.start(self, number)
+
+    def _close_ports(self) -> None:
+        for listener in self._listeners:
+            listener.close()
 
     def kill(self, *, power: bool = False) -> None:
         """SIGKILL to all processes of the node, or with ``power`` the machine's end."""
@@ -143,8 +151,7 @@ class Machine:
         self.gateways.clear()
         if self.core is not None:
             self._end_core()
-        for listener in self._listeners:
-            listener.close()
+        self._close_ports()
         if power:
             self.disk.power_loss(self.world.disk)
             self.catalog.lose_power(self.world.disk)
@@ -175,12 +182,11 @@ class Machine:
 
     def kill_gateway(self, number: int) -> None:
         """The supervisor starts another one."""
-        gateway = self.gateways.pop(number, None)
-        if gateway is None:
+        if number not in self.gateways:
             return
         self.world.note(f"{self.name} gateway {number} dies")
         self.world.count("gateway_crash")
-        self._end(gateway.loop, gateway.disk)
+        self._end_gateway(number)
         life = self.life
 
         def restart() -> None:
@@ -188,6 +194,18 @@ class Machine:
                 self.gateways[number] = SimGateway.start(self, number)
 
         self.world.at(self.world.process.uniform(*_RESTART_S), restart)
+
+    def process_ends(self, loop: SimLoop, code: int) -> None:
+        """One process of the node, whichever it is. ``code``: negative for a signal; all are the same here."""
+        if self.core is not None and self.core.loop is loop:
+            self.kill_core()
+        for number, gateway in list(self.gateways.items()):
+            if gateway.loop is loop:
+                self.kill_gateway(number)
+
+    def _end_gateway(self, number: int) -> None:
+        gateway = self.gateways.pop(number)
+        self._end(gateway.loop, gateway.disk)
 
     def _end(self, loop: SimLoop, disk: ProcessDisk) -> None:
         for transport in list(loop.transports):
@@ -237,14 +255,9 @@ class Machine:
         """``os._exit`` in the process of ``loop``."""
         why = why.replace(self.config.node.data, self.name)  # its place differs from run to run
         self.world.note(f"{self.name} exits {code}: {why}")
-        if self.core is not None and self.core.loop is loop:
+        if loop in self.loops():
             self._watcher.stopped(self, code, why)
-            self.kill_core()
-        else:
-            for number, gateway in list(self.gateways.items()):
-                if gateway.loop is loop:
-                    self._watcher.stopped(self, code, why)
-                    self.kill_gateway(number)
+            self.process_ends(loop, code)
         raise Death
 
     # --- what processes do to the disk: ``Owner`` of their views ---------------------------------------
@@ -276,12 +289,8 @@ class Machine:
             takes_power = self.world.process.random() < 0.5
         if takes_power:
             self.kill(power=True)
-        elif self.core is not None and self.core.loop is loop:
-            self.kill_core()
         else:
-            for number, gateway in list(self.gateways.items()):
-                if gateway.loop is loop:
-                    self.kill_gateway(number)
+            self.process_ends(loop, -signal.SIGKILL)
         raise Death
 
     # --- what is composed ---------------------------------------------------------------------------

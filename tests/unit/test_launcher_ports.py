@@ -9,7 +9,7 @@ import pytest
 
 from sos.config import Address
 from sos.errors import StartRefused
-from sos.supervisor import open_listener
+from sos.launcher import open_listener
 
 
 def test_a_port_that_the_last_self_still_holds_is_waited_for() -> None:

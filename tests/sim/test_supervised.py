@@ -1,0 +1,147 @@
+"""Whole nodes under their real supervisor: a sync fails, a gateway is killed. Times are virtual."""
+
+from __future__ import annotations
+
+import signal
+from functools import partial
+from typing import Any, Final
+
+import pytest
+
+from sos.catalog.environment import DATA_FILE, used_bytes
+from sos.errors import EXIT_DISK
+from sos.raft.vote import VOTE_NAME
+from tests.crash.calls import Run, _read
+from tests.faults.readers import reading
+from tests.sim.nodes.cluster import Cluster
+from tests.sim.nodes.machine import Machine
+from tests.sim.nodes.supervised import SupervisedCluster, SupervisedMachine
+
+_BLOB_BYTES: Final = 20_000
+_INLINE_BYTES: Final = 5_000
+_SYNCS: Final = {
+    "blob": ("fsync", "/blobs/tmp/"),
+    "directory": ("fsync_directory", "/blobs/"),
+    "journal": ("fdatasync", ".seg"),
+    "vote": ("fsync", VOTE_NAME),
+    "catalog": ("fdatasync", DATA_FILE),
+}
+
+
+@pytest.fixture
+def cluster_type() -> type[Cluster]:
+    return SupervisedCluster
+
+
+def _fail_sync(run: Run, failing: Machine, place: str) -> None:
+    """Until the sync has failed."""
+    operation, part = _SYNCS[place]
+    fault = failing.disk.fail(operation, 1, "eio", part=part)
+    failing.io_errors.append(fault)
+    if part == DATA_FILE:  # LMDB does not write through the simulated disk
+        assert failing.store is not None
+        failing.store.sync_error = fault
+    if part == VOTE_NAME:
+        leader = run.cluster.leader()
+        assert leader is not None
+        leader.kill()
+    else:
+        run.put(f"struck-{failing.life}", _BLOB_BYTES)
+    run.until(lambda: fault.hits > 0)
+
+
+@pytest.mark.parametrize("place", _SYNCS)
+def test_a_failed_sync_ends_its_process(run: Run, place: str) -> None:
+    """Scenario 40; P19, P1: with the code of disks, at once; the power goes before anything is written again."""
+    _, failing, run.asked = run.roles()
+
+    _fail_sync(run, failing, place)
+
+    assert run.cluster.world.counts[f"exit_{EXIT_DISK}"] == 1
+    failing.kill(power=True)
+    run.check_everywhere()
+
+
+def _scrub(machine: Machine) -> dict[str, Any]:
+    assert machine.member is not None
+    return machine.member.scrubs.own()
+
+
+@pytest.mark.parametrize("place", _SYNCS)
+def test_after_one_failed_sync_a_node_scrubs_and_after_the_next_it_stays_down(
+    run: Run, place: str
+) -> None:
+    """Scenario 40; P19: whichever process met it, all of the node ends; the others go on."""
+    world, (_, failing, run.asked) = run.cluster.world, run.roles()
+    assert isinstance(failing, SupervisedMachine)
+    assert failing.member is not None
+    failing.loops()[0].call_soon(failing.member.scrubs.start_now)
+    run.until(lambda: _scrub(failing).get("last_pass_ms") is not None)
+
+    _fail_sync(run, failing, place)
+
+    run.until(lambda: failing.exit_code == EXIT_DISK)
+    run.until(run.cluster.is_whole)
+    run.until(lambda: "last_pass_ms" in _scrub(failing))
+    assert _scrub(failing)["last_pass_ms"] is None, "the next one is due, and not in a day"
+
+    _fail_sync(run, failing, place)
+
+    run.until(lambda: "failed twice in a row" in failing.refusal)
+    world.run_for(10.0)
+    assert not failing.loops()
+    run.asked = None
+    run.put("without it", _BLOB_BYTES)
+    assert "without it" in run.stored
+    run.check()
+
+
+def _catalog_bytes(machine: Machine) -> int:
+    assert machine.store is not None
+    return used_bytes(machine.store.inner._environment)
+
+
+def _kill_gateway(run: Run, machine: Machine) -> None:
+    """Until another one serves, which takes a second at most; the rest of the node stays."""
+    core, killed = machine.core, machine.gateways[0]
+    machine.process_ends(killed.loop, -signal.SIGKILL)
+
+    def serves() -> bool:
+        return any(one.machine is machine for one in run.cluster.serving())
+
+    assert run.cluster.world.wait_for(serves, 1.0, step_s=0.001)
+    assert machine.core is core
+
+
+def test_a_gateway_is_back_within_a_second_a_hundred_times(run: Run) -> None:
+    """Scenario 90."""
+    _, run.asked, _ = run.roles()
+
+    for number in range(100):
+        _kill_gateway(run, run.asked)
+        run.put("key", _BLOB_BYTES if number % 10 == 0 else _INLINE_BYTES)
+        assert run.ask(partial(_read, "key")) == run.stored["key"]
+
+    run.check_everywhere()
+
+
+def test_a_gateway_that_is_killed_in_a_read_pins_no_pages(run: Run) -> None:
+    """Scenario 90; P18. A slot of LMDB belongs to a real process: one stands in for the gateway."""
+    _, run.asked, _ = run.roles()
+
+    def overwrite() -> int:
+        for _ in range(20):
+            run.put("key", _INLINE_BYTES)
+            assert run.ask(partial(_read, "key")) == run.stored["key"]
+        assert run.asked is not None
+        return _catalog_bytes(run.asked)
+
+    for number in range(100):
+        run.put(f"stays-{number}", _INLINE_BYTES)
+    before = overwrite()
+    with reading(run.asked.catalog.directory) as reader:
+        reader.kill()
+    _kill_gateway(run, run.asked)
+    run.cluster.world.run_for(1.0)
+
+    assert overwrite() <= 1.05 * before
