@@ -60,7 +60,7 @@ PEER_BODY_IDLE_S_MAX: Final = (
 # Per returning member: at 390 MiB/s the p99 of 4 KiB requests beside it rose fivefold on two cores.
 RESYNC_BYTES_S_MAX: Final = 120 * MIB
 RESYNC_BYTES_S_MIN: Final = 4 * MIB  # of a gateway that gives copies, however long clients wait
-RESYNC_BLOB_BYTES: Final = 48 * KIB  # what a blob costs besides its bytes: syncs and a row, here
+RESYNC_BLOB_BYTES: Final = 44 * KIB  # what a blob costs besides its bytes: syncs and a row, here
 RESYNC_PARALLEL: Final = 16  # small blobs under way to one member at a time: they wait for syncs
 RESYNC_BUNDLE_BLOBS: Final = 32  # ... and those that come together from one holder, each of at most
 RESYNC_BUNDLE_BLOB_BYTES: Final = 128 * KIB

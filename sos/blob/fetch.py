@@ -19,6 +19,7 @@ from sos.blob.handshake import PeerAddress
 from sos.blob.peer_client import PeerClient
 from sos.blob.peer_errors import NotHere
 from sos.blob.pinning import Pinning
+from sos.blob.stride import next_stride
 from sos.blob.turns import Pace, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import Corruption, Unavailable
@@ -300,7 +301,8 @@ class BlobReader:
         also_bad: bool = False,
     ) -> _Blocks:
         if source is not None:
-            blocks = self._from_peer(source, wanted, index, stop, also_bad=also_bad)
+            ask = self._in_strides if wanted.is_copy else self._from_peer
+            blocks = ask(source, wanted, index, stop, also_bad=also_bad)
         elif also_bad:
             blocks = self._from_any_file(wanted, index, stop)
         else:
@@ -341,6 +343,21 @@ class BlobReader:
         async with file, aclosing(file.read_blocks(index, stop)) as blocks:
             async for block in blocks:
                 yield block
+
+    async def _in_strides(
+        self, peer: PeerAddress, wanted: _Wanted, index: int, stop: int, *, also_bad: bool
+    ) -> _Blocks:
+        """As ``_from_peer``, but no further ahead of whoever takes the blocks than need be."""
+        now, stride = asyncio.get_running_loop().time, 1
+        while index < stop:
+            end, began, own_s = min(index + stride, stop), now(), 0.0
+            blocks = self._from_peer(peer, wanted, index, end, also_bad=also_bad)
+            async with aclosing(blocks):
+                async for block in blocks:
+                    given = now()
+                    yield block
+                    own_s += now() - given
+            index, stride = end, next_stride(stride, holder_s=now() - began - own_s, own_s=own_s)
 
     async def _from_peer(
         self, peer: PeerAddress, wanted: _Wanted, index: int, stop: int, *, also_bad: bool

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from sos.clock import Clock
 
-_BURST_S: Final = 0.1
+_BURST_S: Final = 0.01
 
 
 class Pace:
-    """Lets ``bytes_s`` through a second; what a tenth of one allows is let through at once, clients would feel more."""
+    """Lets ``bytes_s`` through a second; what a hundredth of one allows is let through at once, clients would feel more."""
 
     def __init__(self, clock: Clock, bytes_s: float) -> None:
         self.bytes_s = bytes_s  # may be changed at any time

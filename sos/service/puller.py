@@ -212,7 +212,7 @@ class Puller:
         return copied
 
     async def _one(self, record: BlobRecord, holders: frozenset[NodeId]) -> bool:
-        """Whether a sound copy of the blob is here now."""
+        """Whether a sound copy of the blob is here now, or none is needed any more."""
         slots = self._slots if record.size_bytes <= BLOCK_BYTES else self._slots_of_large
         async with slots:
             await self._courtesy.take(RESYNC_BLOB_BYTES)
@@ -225,6 +225,8 @@ class Puller:
                     pace=self._courtesy.take,
                 )
             except (Unavailable, Corruption, DiskFull) as error:
+                if not self._access.peek(lambda view: view.has_blob_file(record.blob)):
+                    return True
                 log.warning("resync.blob.failed", blob=record.blob.hex(), why=str(error))
                 return False
             if copied:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from sos.blob.layout import FAN_OUT
 from sos.catalog.answers import Rejection
-from sos.catalog.model import AccessKeyId, Stored, StoredHeaders, WriteCondition
+from sos.catalog.model import ALWAYS, AccessKeyId, Stored, StoredHeaders, WriteCondition
 from sos.errors import Unavailable
 from sos.gateway import UseCases
 from sos.service.requests import PutRequest, Target
@@ -81,11 +81,11 @@ class Run:
         self.until(lambda: bool(answers) or gateway.loop.is_dead)
         return answers[0] if answers else None
 
-    def put(self, key: str, size: int) -> Any:
+    def put(self, key: str, size: int, condition: WriteCondition = ALWAYS) -> Any:
         """Returns: as ``ask``."""
         self._number += 1
         data = body_of(self._number, size)
-        request = PutRequest(target=_target(key), headers=_HEADERS)
+        request = PutRequest(target=_target(key), headers=_HEADERS, condition=condition)
         body = Body(data, 0.0, tells_length=True)
         answer = self.ask(lambda cases: cases.objects.put(request, body))
         self.stored.pop(key, None)  # unknown, unless it was acknowledged

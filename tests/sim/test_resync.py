@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
 from sos.blob.format import file_bytes
 from sos.blob.layout import blob_path
+from sos.blob.peer_client import PeerClient
 from sos.limits import KIB, MIB
 from tests.crash.calls import Run
 from tests.sim.nodes.machine import Machine
@@ -47,3 +48,28 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     assert once <= copied <= once + file_bytes(sizes[0])
     run.asked = target
     run.check()
+
+
+@pytest.mark.parametrize(("delay_s", "blocks_max"), [(0.0001, 2), (0.02, 8)], ids=["near", "far"])
+def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
+    run: Run, monkeypatch: pytest.MonkeyPatch, delay_s: float, blocks_max: int
+) -> None:
+    """What is asked for comes in a burst, and again after a kill; but a far holder is not asked for each block."""
+    cluster, (run.asked, _, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    for number in range(2):  # one from each holder
+        run.put(f"missed-{number}", 16 * MIB)
+    asked: list[int] = []
+    get = PeerClient.get
+
+    def noted(peers: PeerClient, peer: Any, blob: Any, start: int, stop: int, **more: Any) -> Any:
+        asked.append((stop - start) // MIB)
+        return get(peers, peer, blob, start, stop, **more)
+
+    monkeypatch.setattr(PeerClient, "get", noted)
+    cluster.streams.delay_s = (delay_s, delay_s)
+    cluster.machines[target.name] = target
+
+    run.until(cluster.is_whole)
+
+    assert (sum(asked), max(asked)) == (32, blocks_max), asked

@@ -35,7 +35,10 @@ RARE_SEEDS = 60
 RARELY = ("truncation", "write_unknown", "late_frame", "refused_discarded")
 VERY_RARE_SEEDS = 500  # six in 332 seeds: fewer seeds would miss it by chance
 VERY_RARELY = ("torn_tail",)
-RARELY_OF_MAP = ("snapshot_newer_term",)  # the others keep so much log that they want few copies
+RARELY_BY_MODE = {
+    "map": ("snapshot_newer_term",),  # the others keep so much log that they want few copies
+    "catalog": ("resend",),  # scenario 96: a map remembers no request
+}
 
 
 def _explain(report: Report) -> str:
@@ -56,7 +59,7 @@ def test_no_promise_is_broken_under_faults(mode: str) -> None:
         seed += 1
     expected = [*SOMETIMES] if seed - FIRST >= SOME_SEEDS else []
     if seed - FIRST >= RARE_SEEDS:
-        expected += RARELY + (RARELY_OF_MAP if mode == "map" else ())
+        expected += RARELY + RARELY_BY_MODE.get(mode, ())
     if seed - FIRST >= VERY_RARE_SEEDS:
         expected += VERY_RARELY
     missing = [name for name in expected if not counts[name]]

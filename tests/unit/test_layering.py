@@ -99,6 +99,7 @@ PURE = frozenset(
     {
         *("sos.limits", "sos.errors", "sos.packing", "sos.checksum", "sos.settings", "sos.values"),
         *("sos.levels", "sos.runs"),
+        "sos.blob.stride",
         "sos.catalog.model",
         "sos.catalog.commands",
         "sos.catalog.answers",

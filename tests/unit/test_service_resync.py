@@ -515,6 +515,16 @@ def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
     assert all(blob(2) not in gained for gained, _ in bed.catalog.reports)
 
 
+def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> None:
+    """Its object was deleted: nobody is to look for damage."""
+    bed = Bed()
+    bed.catalog.name(1)
+    bed.disk.on_pull = lambda _: bed.catalog.rows.clear()
+    bed.disk.errors[blob(1)] = Corruption("no good copy of block 7 found")
+
+    assert bed.run()["failed"] == 0
+
+
 def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
     """P7: a read may find the new copy bad, and say so, while its report waits for a leader."""
     bed = Bed()
@@ -599,16 +609,16 @@ def test_who_left_the_list_is_not_resynced() -> None:
         Bed().run(node=NodeId("n9@0000000000000009"))
 
 
-def test_pace_lets_a_tenth_of_a_second_through_at_once_and_then_its_rate() -> None:
-    """Design 10: rate-limited, without hurting the foreground: a burst of a second did."""
+def test_pace_lets_a_hundredth_of_a_second_through_at_once_and_then_its_rate() -> None:
+    """Design 10: rate-limited, without hurting the foreground: a burst of a tenth of a second did."""
     clock = ManualClock()
     pace = Pace(clock, 1000)
 
-    assert pace.reserve(100) == 0
+    assert pace.reserve(10) == 0
     assert pace.reserve(500) == 0
     assert pace.reserve(500) == pytest.approx(0.5)
     assert pace.reserve(10) == pytest.approx(1.0)
     clock.advance(60)  # rest is not saved up
-    assert pace.reserve(100) == 0
-    assert pace.reserve(100) == 0
+    assert pace.reserve(10) == pytest.approx(0)
+    assert pace.reserve(100) == pytest.approx(0)
     assert pace.reserve(1) == pytest.approx(0.1)

@@ -254,6 +254,13 @@ class Streams:
             delay_s = world.network.uniform(0.0, _LATE_S) if late else self._delay(one, two)
             world.at(delay_s, lambda end=end: self._break(end))  # type: ignore[misc]
 
+    def cut_off(self, end: End) -> None:
+        """One connection breaks at ``end``; what was written there before still arrives."""
+        self.finish(end)
+        end.broken = True
+        if end.owner is not None:
+            end.owner.wake()
+
     def heal(self, among: set[str]) -> None:
         """Cuts between the machines of ``among`` end."""
         self.mend({pair for pair in self.cut if set(pair) <= among})
