@@ -219,7 +219,7 @@ class Member:
             who_answers=transport.who_answers,
         )
         self._list = self.raft.members  # as it was last followed
-        self._rounds = Rounds(
+        self.rounds = Rounds(
             self,
             clock=clock,
             floor_age_s=config.test.orphan_age_s,
@@ -258,9 +258,9 @@ class Member:
         self._transport.set_raft_handler(self)
         self.raft.begin()
         self._every(_TICK_S, self._tick)
-        self._every(REPORT_S, self._rounds.report)
-        self._every(_SECOND_S, self._rounds.each_second)
-        self._every(self._config.test.sweep_period_s, self._rounds.sample_floor)
+        self._every(REPORT_S, self.rounds.report)
+        self._every(_SECOND_S, self.rounds.each_second)
+        self._every(self._config.test.sweep_period_s, self.rounds.sample_floor)
         self.push_state()
 
     def _every(self, seconds: float, action: Callable[[], None]) -> None:
@@ -327,7 +327,7 @@ class Member:
         self.driver.turn()
         applied_index, commit_index = self.raft.applied_index, self.raft.commit_index
         if self._backlog.is_done(applied_index=applied_index, commit_index=commit_index):
-            self._rounds.report()
+            self.rounds.report()
         if self.raft.members is not self._list:
             self.follow_list()
         leader = self.raft.leader
@@ -341,7 +341,7 @@ class Member:
             self._is_leader = self.raft.is_leader
             if not self._is_leader:
                 self._handed_over.set()
-                self._rounds.stepped_down()
+                self.rounds.stepped_down()
                 self.proposer.refuse_waiting()
             self.catch_up.reset()
             self.expiry.reset()

@@ -39,7 +39,7 @@ class Rounds:
         self._proposing: dict[type, asyncio.Task[None]] = {}  # by kind of command
         self._loop = asyncio.get_running_loop()
         self._digests: dict[int, bytes] = {}
-        self._differs_at: int | None = None
+        self.differs_at: int | None = None  # a log index with another digest at another member
         self._stopped = StoppedReaders(os.getppid(), looks_max=round(stopped_reader_s))
 
     def stepped_down(self) -> None:
@@ -191,9 +191,9 @@ class Rounds:
         except FatalStop as error:
             node.stop(error)
             return
-        if differs is not None and differs != self._differs_at:
+        if differs is not None and differs != self.differs_at:
             log.error("core.digests.differ", index=differs)
-        self._differs_at = differs
+        self.differs_at = differs
 
     def sample_floor(self) -> None:
         node = self._member

@@ -50,9 +50,20 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "damaged_blobs": member.scrubs.damaged_blobs,
         "warnings": [
             *(warnings + _member_warnings(member)),
+            *_digest_warnings(member.rounds.differs_at),
             *_damage_warnings(member.scrubs.damaged_blobs),
         ],
     }
+
+
+def _digest_warnings(index: int | None) -> list[str]:
+    if index is None:
+        return []
+    return [
+        f"the catalogs of this node and another member differ at log index {index}, and may answer differently: start the "
+        "members that are away, then one that stands against a majority is made again; if there are only two, stop both and run "
+        "`sos verify DIR` on each"
+    ]
 
 
 def _damage_warnings(damaged_blobs: int | None) -> list[str]:

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from contextlib import aclosing, closing
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
 import pytest
 
 from sos.blob.layout import blob_path
+from sos.catalog.answers import Digests
 from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
+from sos.catalog.views import View
+from sos.cli.doctor import diagnose
+from sos.core.status import formed_status
 from sos.errors import EXIT_DAMAGE, OutcomeUnknown
 from sos.gateway import UseCases
 from sos.limits import MIB
@@ -18,8 +24,10 @@ from sos.raft.api import Applied, ProposeOutcome
 from sos.service.requests import CopyRequest, Found, PutRequest, Target
 from tests.crash.calls import PATHS, Run
 from tests.crash.uploads import upload
+from tests.sim.nodes import schedule
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
+from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
 from tests.sim.nodes.streams import End
 
@@ -70,6 +78,35 @@ def test_a_rotten_row_that_still_parses_is_not_believed(run: Run) -> None:
         file.write(sound.replace(_TYPE.encode(), _TYPE.capitalize().encode()))
 
     assert run.ask(_find).record.headers.content_type == _TYPE
+
+
+def test_two_catalogs_that_differ_are_told_of_until_a_third_decides(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 50: one against one, neither may end the other; but a person must know."""
+    cluster, (leader, odd, away) = run.cluster, run.roles()
+    cluster.retire(away)
+    digests, node = View.digests, odd.node_id
+
+    def others(view: View) -> Digests:
+        found = digests(view)
+        is_odd = odd.node_id == node and asyncio._get_running_loop() in odd.loops()
+        return replace(found, chain=found.chain[::-1]) if is_odd else found
+
+    def is_told(machine: Machine) -> bool:
+        assert machine.member is not None
+        status = formed_status(machine.member, is_ready=True, warnings=[])
+        return any("differ at log index" in found.what for found in diagnose(status))
+
+    monkeypatch.setattr(View, "digests", others)
+    monkeypatch.setattr(schedule, "_BUGS", frozenset())
+
+    run.until(lambda: is_told(leader) and is_told(odd))
+
+    odd.may_be_damaged = True
+    cluster.machines[away.name] = away
+    run.until(lambda: odd.node_id != node and cluster.is_whole())
+    run.until(lambda: not is_told(leader))
 
 
 def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
