@@ -7,8 +7,10 @@ is never pulled again, with or without its name, and a large one goes on where i
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from sos.blob.bundle import WantedBlob
@@ -48,7 +50,7 @@ ROUTE: Final = "/pull"
 ROWS: Final = (
     256  # of the catalog at a time: a gateway answers nobody for the millisecond they take
 )
-_SIGN_OF_LIFE_S: Final = 5.0  # a large blob takes longer than a peer waits for the next frame
+_PROGRESS_S: Final = 1.0  # a large blob takes longer than a person, or a peer, waits for news
 # Outcomes share a report: each costs every member two syncs, and reads wait for it (docs/decisions/0054).
 _GATHER_S: Final = 0.1
 
@@ -66,6 +68,13 @@ class Pulled(NamedTuple):
     is_here: bool
 
 
+class Outcomes(NamedTuple):
+    """What became certain since the last word; and how much has come of the blobs that are not yet."""
+
+    pulled: list[Pulled]
+    begun_bytes: int = 0
+
+
 class _Named(NamedTuple):
     """A blob in files, and who is listed for it."""
 
@@ -78,6 +87,27 @@ class _Group(NamedTuple):
 
     sources: tuple[PeerAddress, ...]
     blobs: list[_Named]
+
+
+@dataclass(slots=True)
+class _Pulling:
+    """What the workers of one request share. ``begun``: bytes that came, of blobs whose outcome is not told yet."""
+
+    queue: Iterator[_Group]
+    done: list[Pulled] = field(default_factory=list)
+    begun: Counter[BlobId] = field(default_factory=Counter)
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def add(self, *outcomes: Pulled) -> None:
+        self.done += outcomes
+        self.changed.set()
+
+    def take(self) -> list[Pulled]:
+        self.changed.clear()
+        finished, self.done = self.done, []
+        for pulled in finished:
+            del self.begun[pulled.blob]
+        return finished
 
 
 class Puller:
@@ -114,8 +144,8 @@ class Puller:
         """Take requests of the leader's gateway on the blob port."""
         server.add_route("POST", ROUTE, self._pull_route)
 
-    async def pull(self, blobs: Sequence[BlobId]) -> AsyncGenerator[list[Pulled], None]:
-        """What became of each of ``blobs``, as it becomes certain; an empty list now and then: still at work.
+    async def pull(self, blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+        """What became of each of ``blobs``, as it becomes certain; a word each second while it is at work.
 
         Ends early when a report was not committed: nothing is known of what was not told. Raises: Unavailable.
         """
@@ -125,28 +155,21 @@ class Puller:
             await asyncio.sleep(0)
             wanted += self._access.peek(_named_among(blobs[start : start + ROWS]))
         named = {record.blob for record, _ in wanted}
-        yield [Pulled(blob, is_here=True) for blob in blobs if blob not in named]
-        done: list[Pulled] = []
-        changed = asyncio.Event()
-        queue = iter(self._groups(wanted))
-        workers = [
-            asyncio.create_task(self._work(queue, done, changed)) for _ in range(RESYNC_PARALLEL)
-        ]
+        yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
+        pulling = _Pulling(iter(self._groups(wanted)))
+        workers = [asyncio.create_task(self._work(pulling)) for _ in range(RESYNC_PARALLEL)]
         try:
-            while workers or done:
-                if not done:
-                    await _wait(changed, _SIGN_OF_LIFE_S)
-                if done and workers:
+            while workers or pulling.done:
+                if not pulling.done:
+                    await _wait(pulling.changed, _PROGRESS_S)
+                if pulling.done and workers:
                     await asyncio.wait(workers, timeout=_GATHER_S)
-                changed.clear()
                 workers = _living(workers)
-                finished, done[:] = done[:], []
-                if finished:
-                    told = await self._tell(finished)
-                    if told is None:
-                        return
-                    finished = told
-                yield finished
+                finished = pulling.take()
+                told = await self._tell(finished) if finished else finished
+                if told is None:
+                    return
+                yield Outcomes(told, pulling.begun.total())
         finally:
             for worker in workers:
                 worker.cancel()
@@ -170,31 +193,26 @@ class Puller:
             group.blobs.append(_Named(record, holders))
         return groups
 
-    async def _work(
-        self, queue: Iterator[_Group], done: list[Pulled], changed: asyncio.Event
-    ) -> None:
+    async def _work(self, pulling: _Pulling) -> None:
         try:
-            for group in queue:
+            for group in pulling.queue:
                 if not self._files.has_room():
-                    await self._without_room(group, done)
-                    changed.set()
+                    await self._without_room(group, pulling)
                     continue
                 here = await self._together(group)
-                done += [Pulled(r.blob, is_here=True) for r, _ in group.blobs if r.blob in here]
-                changed.set()
-                for record, holders in group.blobs:
-                    if record.blob not in here:
-                        done.append(Pulled(record.blob, await self._one(record, holders)))
-                        changed.set()
+                pulling.add(*(Pulled(r.blob, True) for r, _ in group.blobs if r.blob in here))
+                for named in group.blobs:
+                    if named.record.blob not in here:
+                        pulling.add(Pulled(named.record.blob, await self._one(named, pulling)))
         finally:
-            changed.set()
+            pulling.changed.set()
 
-    async def _without_room(self, group: _Group, done: list[Pulled]) -> None:
+    async def _without_room(self, group: _Group, pulling: _Pulling) -> None:
         """Nothing is fetched only to be thrown away; what lies here already may still be found sound."""
         absent = set(await self._files.absent([record.blob for record, _ in group.blobs]))
-        for record, holders in group.blobs:
-            is_here = record.blob not in absent and await self._one(record, holders)
-            done.append(Pulled(record.blob, is_here))
+        for named in group.blobs:
+            is_here = named.record.blob not in absent and await self._one(named, pulling)
+            pulling.add(Pulled(named.record.blob, is_here))
 
     async def _together(self, group: _Group) -> frozenset[BlobId]:
         """Those of ``group`` that came in one bundle; the others must be pulled one by one."""
@@ -211,8 +229,16 @@ class Puller:
         self._pulled_bytes.add(sum(sizes[blob] for blob in copied))
         return copied
 
-    async def _one(self, record: BlobRecord, holders: frozenset[NodeId]) -> bool:
+    async def _one(self, named: _Named, pulling: _Pulling) -> bool:
         """Whether a sound copy of the blob is here now, or none is needed any more."""
+        record, holders = named
+
+        async def came(size_bytes: int) -> None:
+            # A bad copy that lay here is read first.
+            begun_bytes = min(pulling.begun[record.blob] + size_bytes, record.size_bytes)
+            pulling.begun[record.blob] = begun_bytes
+            await self._courtesy.take(size_bytes)
+
         slots = self._slots if record.size_bytes <= BLOCK_BYTES else self._slots_of_large
         async with slots:
             await self._courtesy.take(RESYNC_BLOB_BYTES)
@@ -222,7 +248,7 @@ class Puller:
                     size_bytes=record.size_bytes,
                     crc64=record.crc64,
                     holders=self._members.of(holders),
-                    pace=self._courtesy.take,
+                    pace=came,
                 )
             except (Unavailable, Corruption, DiskFull) as error:
                 if not self._access.peek(lambda view: view.has_blob_file(record.blob)):
@@ -295,23 +321,29 @@ def _living(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
 
 # --- the answer on the wire: 16 bytes of id and one of outcome, for each blob -----------------------
 _OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
+# At the end an id that no blob has: this, then ``begun_bytes``. An older leader skips what it did not ask for.
+_BEGUN: Final = b"\xff" * 8
 
 
 async def as_pieces(
-    outcomes: AsyncGenerator[list[Pulled], None],
+    pages: AsyncGenerator[Outcomes, None],
 ) -> AsyncGenerator[tuple[bytes, int], None]:
-    async with aclosing(outcomes):
-        async for page in outcomes:
-            piece = b"".join(pulled.blob + bytes((pulled.is_here,)) for pulled in page)
+    async with aclosing(pages):
+        async for page in pages:
+            begun = Pulled(BlobId(_BEGUN + page.begun_bytes.to_bytes(8, "big")), is_here=False)
+            piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
             yield piece, crc64nvme(piece)
 
 
-def parse_outcomes(data: bytes | memoryview) -> list[Pulled]:
+def parse_outcomes(data: bytes | memoryview) -> Outcomes:
     """Raises: Unavailable for what is no list of outcomes."""
     if len(data) % _OUTCOME_BYTES:
         raise Unavailable("the member answered something else")
     data = bytes(data)
-    return [
+    pulled = [
         Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
         for at in range(0, len(data), _OUTCOME_BYTES)
     ]
+    if pulled and pulled[-1].blob.startswith(_BEGUN):
+        return Outcomes(pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_BEGUN), "big"))
+    return Outcomes(pulled)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import Corruption, Unavailable
 from sos.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
-from sos.service.puller import ROUTE, ROWS, Pulled, Puller, parse_outcomes
+from sos.service.puller import ROUTE, ROWS, Outcomes, Pulled, Puller, parse_outcomes
 
 if TYPE_CHECKING:
     from sos.blob.files import BlobFiles
@@ -78,8 +78,12 @@ class _Progress:
             self.blobs_missing += 1
             self.bytes_missing += size_bytes
 
-    def count(self, sizes: dict[BlobId, int], outcomes: list[Pulled]) -> None:
-        """Take outcomes off ``sizes``, which holds what was asked for and not answered yet."""
+    def count(self, sizes: dict[BlobId, int], outcomes: list[Pulled], more_bytes: int) -> None:
+        """Take outcomes off ``sizes``, which holds what was asked for and not answered yet.
+
+        ``more_bytes``: by how much the begun blobs have grown; they count until their outcome does.
+        """
+        self.bytes_done += more_bytes
         for pulled in outcomes:
             size_bytes = sizes.pop(pulled.blob, None)
             if size_bytes is None:
@@ -89,7 +93,7 @@ class _Progress:
                 self.bytes_done += size_bytes
             else:
                 self.failed += 1
-        if outcomes:
+        if outcomes or more_bytes:
             self.report(self.values())
 
 
@@ -151,15 +155,17 @@ class Resync:
     async def _ask(
         self, member: PeerAddress, sizes: dict[BlobId, int], progress: _Progress
     ) -> None:
+        begun_bytes = 0
         async with aclosing(self._pulled(member, list(sizes))) as pages:
-            async for outcomes in pages:
-                progress.count(sizes, outcomes)
+            async for page in pages:
+                progress.count(sizes, page.pulled, page.begun_bytes - begun_bytes)
+                begun_bytes = page.begun_bytes
         if sizes:
             raise Unavailable(f"{member.node} did not say what became of {len(sizes)} blobs")
 
     async def _pulled(
         self, member: PeerAddress, blobs: list[BlobId]
-    ) -> AsyncGenerator[list[Pulled], None]:
+    ) -> AsyncGenerator[Outcomes, None]:
         if member.node == self._self_id:
             async with aclosing(self._puller.pull(blobs)) as pages:
                 async for outcomes in pages:

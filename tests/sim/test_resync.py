@@ -9,6 +9,7 @@ import pytest
 from sos.blob.format import file_bytes
 from sos.blob.layout import blob_path
 from sos.blob.peer_client import PeerClient
+from sos.catalog.model import NodeId
 from sos.limits import KIB, MIB
 from tests.crash.calls import Run
 from tests.sim.nodes.machine import Machine
@@ -73,3 +74,26 @@ def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
     run.until(cluster.is_whole)
 
     assert (sum(asked), max(asked)) == (32, blocks_max), asked
+
+
+def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
+    """Else rate and time left are far off for as long as one takes: 855 s were shown where 10 were left."""
+    cluster, (leader, _, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    run.asked = leader
+    run.put("missed", 16 * MIB)
+    cluster.streams.delay_s = (0.05, 0.05)
+    cluster.machines[target.name] = target
+    shown: list[tuple[int, int]] = []
+
+    def look() -> bool:
+        assert leader.member is not None
+        if resync := leader.member.catch_up.resync(NodeId(target.node_id)):
+            shown.append((resync["blobs_done"], resync["bytes_done"]))
+        return cluster.is_whole()
+
+    run.until(look)
+
+    assert any(blobs == 0 and done > 0 for blobs, done in shown), shown
+    assert shown == sorted(shown)
+    assert shown[-1][1] <= 16 * MIB
