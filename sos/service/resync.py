@@ -48,12 +48,15 @@ Report = Callable[[dict[str, Any]], None]
 class _Progress:
     """What the core is told while a resync runs.
 
-    ``blobs_missing`` and ``bytes_missing``: of the first ``rows_seen`` of ``rows`` that are looked through.
+    ``blobs_missing`` and ``bytes_missing``: of the first ``rows_seen`` of ``rows`` that are looked through, whose
+    blobs have ``row_bytes_seen`` of ``row_bytes``.
     """
 
     report: Report
     rows: int
+    row_bytes: int
     rows_seen: int = 0
+    row_bytes_seen: int = 0
     blobs_missing: int = 0
     bytes_missing: int = 0
     blobs_done: int = 0
@@ -63,18 +66,20 @@ class _Progress:
     def values(self) -> dict[str, Any]:
         """The totals are estimates until all rows were seen: the rest lacks as much as the part before it."""
         rest = max(1.0, self.rows / max(1, self.rows_seen))
+        rest_bytes = max(1.0, self.row_bytes / max(1, self.row_bytes_seen))
         return {
             "blobs_done": self.blobs_done,
             "blobs_total": round(self.blobs_missing * rest),
             "bytes_done": self.bytes_done,
-            "bytes_total": round(self.bytes_missing * rest),
+            "bytes_total": round(self.bytes_missing * rest_bytes),
             "failed": self.failed,
         }
 
-    def saw(self, size_bytes: int | None) -> None:
-        """One more row: the size of a blob that is missing, or None."""
+    def saw(self, size_bytes: int, *, is_missing: bool) -> None:
+        """One more row."""
         self.rows_seen += 1
-        if size_bytes is not None:
+        self.row_bytes_seen += size_bytes
+        if is_missing:
             self.blobs_missing += 1
             self.bytes_missing += size_bytes
 
@@ -129,11 +134,12 @@ class Resync:
         if not found:
             raise Unavailable(f"{node} is no member")
         # After a barrier: a leader that is behind would miss blobs that the member is listed for, and lost.
-        copies, blobs, last = await self._access.read(
-            lambda view: (view.member_copies(node), view.counters().blob_count, view.last_blob())
+        copies, counters, last = await self._access.read(
+            lambda view: (view.member_copies(node), view.counters(), view.last_blob())
         )
-        owed = 0 if copies is None else copies.blobs_owed
-        progress = _Progress(report, rows=blobs if full else owed)
+        owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
+        rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
+        progress = _Progress(report, rows=rows, row_bytes=row_bytes)
         missing = self._compare(found[0], last, progress) if full else self._owed(node, progress)
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
@@ -186,7 +192,7 @@ class Resync:
         while True:
             page = self._access.peek(_owed_page(node, after))
             for owed in page:
-                progress.saw(owed.size_bytes)
+                progress.saw(owed.size_bytes, is_missing=True)
                 yield owed.blob, owed.size_bytes
             if len(page) < ROWS:
                 return
@@ -209,7 +215,7 @@ class Resync:
                 while current is not None and current < record.blob:
                     current = await anext(present, None)  # not named: the sweep's business
                 is_missing = current != record.blob or member.node not in record.holders
-                progress.saw(record.size_bytes if is_missing else None)
+                progress.saw(record.size_bytes, is_missing=is_missing)
                 if is_missing:
                     yield record.blob, record.size_bytes
             if len(page) < ROWS:

@@ -97,7 +97,8 @@ class FakeCatalog:
         return [OwedBlob(blob=name, size_bytes=self.owes[name]) for name in names]
 
     def counters(self) -> SimpleNamespace:
-        return SimpleNamespace(blob_count=len(self.rows))
+        blob_bytes = sum(row.size_bytes for row in self.rows.values())
+        return SimpleNamespace(blob_count=len(self.rows), blob_bytes=blob_bytes)
 
     def member_copies(self, node: NodeId) -> MemberCopies:
         return MemberCopies(
@@ -423,6 +424,18 @@ def test_the_total_is_told_from_the_start() -> None:
 
     for step in has_half.progress:
         assert abs(step["blobs_total"] - 2 * RESYNC_BATCH_BLOBS) <= 1
+
+
+@pytest.mark.parametrize("full", [True, False])
+def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
+    """A member that lacked 1.3 GiB was told of 33."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3, 4, size=400 * MIB)
+    bed.catalog.name(*range(5, 85))
+
+    bed.run(full=full)
+
+    assert {step["bytes_total"] for step in bed.progress} == {1600 * MIB + 80 * SIZE}
 
 
 def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> None:
