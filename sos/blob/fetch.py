@@ -163,10 +163,12 @@ class BlobReader:
         crc64: bytes,
         holders: Sequence[PeerAddress],
         pace: Pace = at_once,
+        progress: Callable[[int], None] = lambda _: None,
     ) -> int:
         """Bring a replica to this disk from ``holders``; how many bytes were copied: 0 if all were here.
 
-        ``pace``: waited for with the bytes of each block, read here or elsewhere. Raises: as ``open``; DiskFull, FatalStop.
+        ``pace``: waited for with the bytes of each block, read here or elsewhere. ``progress``: told how many bytes the copy
+        has by now. Raises: as ``open``; DiskFull, FatalStop.
         """
         others = [holder for holder in holders if holder.node != self._self_id]
         sources = least_busy(others, self._pulling, blob_id)
@@ -178,13 +180,15 @@ class BlobReader:
                 if await self._has_sound(wanted, pace):
                     return 0
                 try:
-                    return await self._copy(wanted, pace, goes_on=True)
+                    return await self._copy(wanted, pace, progress, goes_on=True)
                 except DamagedCopy:
-                    return await self._copy(wanted, pace, goes_on=False)
+                    return await self._copy(wanted, pace, progress, goes_on=False)
         finally:
             self._pulling -= asked
 
-    async def _copy(self, wanted: _Wanted, pace: Pace, *, goes_on: bool) -> int:
+    async def _copy(
+        self, wanted: _Wanted, pace: Pace, progress: Callable[[int], None], *, goes_on: bool
+    ) -> int:
         """How many bytes were copied. ``goes_on``: with what an earlier attempt left here. Raises: DamagedCopy."""
         size_bytes, stop = wanted.size_bytes, wanted.block_count
         async with self._files.create(wanted.blob_id, is_copy=True) as sink:
@@ -194,6 +198,7 @@ class BlobReader:
                 async for block in blocks:
                     await sink.write(block)
                     hit("resync.blob.partial")
+                    progress(sink.size_bytes)
                     await pace(len(block))
             if sink.size_bytes != size_bytes or sink.crc64 != wanted.crc64:
                 error = DamagedCopy if begun else Corruption  # the power failed since

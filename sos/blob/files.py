@@ -99,7 +99,7 @@ class BlobFiles:
         try:
             self._disk.mkdir(path)
         except DiskFull:
-            self._disk.unlink(path + ".lock")  # starts are tried every second
+            self._disk.unlink(path + ".lock")  # starts are tried again and again
             lock.close()
             raise
         return lock

@@ -229,3 +229,23 @@ def check_digests(
                 exit_code=EXIT_DAMAGE,
             )
     return differs
+
+
+def who_differs(
+    own: Mapping[int, bytes],
+    others: Mapping[NodeId, NodeReport | None],
+    before: Mapping[NodeId, int],
+) -> dict[NodeId, int]:
+    """Members with another digest, each with the log index of it.
+
+    Those of ``before`` stay until they agree at that index or a later one: under load two seldom tell of the same.
+    """
+    found: dict[NodeId, int] = {}
+    for node, report in others.items():
+        theirs = {} if report is None else dict(report.digests)
+        shared = max(own.keys() & theirs.keys(), default=-1)
+        if own.get(shared) != theirs.get(shared):
+            found[node] = shared
+        elif node in before and shared < before[node]:
+            found[node] = before[node]
+    return found

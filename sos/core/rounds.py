@@ -13,7 +13,7 @@ from sos.clock import Clock
 from sos.core import messages, table
 from sos.core.catchup import MemberView
 from sos.core.floor import FloorSamples
-from sos.core.gossip import check_digests
+from sos.core.gossip import check_digests, who_differs
 from sos.core.handover import DiskReport, HandOver, Successor
 from sos.core.messages import NodeReport
 from sos.core.risk import Copies
@@ -39,7 +39,8 @@ class Rounds:
         self._proposing: dict[type, asyncio.Task[None]] = {}  # by kind of command
         self._loop = asyncio.get_running_loop()
         self._digests: dict[int, bytes] = {}
-        self.differs_at: int | None = None  # a log index with another digest at another member
+        self._differs_at: int | None = None
+        self.differing: dict[NodeId, int] = {}  # see ``who_differs``
         self._stopped = StoppedReaders(os.getppid(), looks_max=round(stopped_reader_s))
 
     def stepped_down(self) -> None:
@@ -182,18 +183,18 @@ class Rounds:
     def _check_digests(self) -> None:
         node = self._member
         members = node.raft.members
-        reports = [
-            node.peers.report(NodeId(m.node)) for m in members.members if m.node != node.node
-        ]
-        known = [report for report in reports if report is not None]
+        others = [NodeId(m.node) for m in members.members if m.node != node.node]
+        reports = {other: node.peers.report(other) for other in others}
+        self.differing = who_differs(self._digests, reports, self.differing)
+        known = [report for report in reports.values() if report is not None]
         try:
             differs = check_digests(self._digests, known, majority=members.majority)
         except FatalStop as error:
             node.stop(error)
             return
-        if differs is not None and differs != self.differs_at:
+        if differs is not None and differs != self._differs_at:
             log.error("core.digests.differ", index=differs)
-        self.differs_at = differs
+        self._differs_at = differs
 
     def sample_floor(self) -> None:
         node = self._member

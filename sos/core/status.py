@@ -50,19 +50,18 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "damaged_blobs": member.scrubs.damaged_blobs,
         "warnings": [
             *(warnings + _member_warnings(member)),
-            *_digest_warnings(member.rounds.differs_at),
+            *_digest_warnings(member.rounds.differing),
             *_damage_warnings(member.scrubs.damaged_blobs),
         ],
     }
 
 
-def _digest_warnings(index: int | None) -> list[str]:
-    if index is None:
-        return []
+def _digest_warnings(differing: dict[NodeId, int]) -> list[str]:
     return [
-        f"the catalogs of this node and another member differ at log index {index}, and may answer differently: start the "
-        "members that are away, then one that stands against a majority is made again; if there are only two, stop both and run "
-        "`sos verify DIR` on each"
+        f"the catalogs of this node and {node.partition('@')[0]} differ at log index {index}, and may answer differently: start the "
+        "members that are away, then one that stands against a majority is made again; if there are only two, `sos member remove` "
+        "the one whose disk or memory you trust less, then `sos rejoin DIR --force` there, start it, `sos member add`"
+        for node, index in differing.items()
     ]
 
 

@@ -233,11 +233,8 @@ class Puller:
         """Whether a sound copy of the blob is here now, or none is needed any more."""
         record, holders = named
 
-        async def came(size_bytes: int) -> None:
-            # A bad copy that lay here is read first.
-            begun_bytes = min(pulling.begun[record.blob] + size_bytes, record.size_bytes)
-            pulling.begun[record.blob] = begun_bytes
-            await self._courtesy.take(size_bytes)
+        def came(size_bytes: int) -> None:
+            pulling.begun[record.blob] = size_bytes
 
         slots = self._slots if record.size_bytes <= BLOCK_BYTES else self._slots_of_large
         async with slots:
@@ -248,7 +245,8 @@ class Puller:
                     size_bytes=record.size_bytes,
                     crc64=record.crc64,
                     holders=self._members.of(holders),
-                    pace=came,
+                    pace=self._courtesy.take,
+                    progress=came,
                 )
             except (Unavailable, Corruption, DiskFull) as error:
                 if not self._access.peek(lambda view: view.has_blob_file(record.blob)):

@@ -1093,8 +1093,10 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
                 crc64=stored.crc64,
                 holders=[source.address],
                 pace=pace,
+                progress=told.append,
             )
 
+        told: list[int] = []
         with pytest.raises(Unavailable):
             await pull(_ends_after(9))
         (begun,) = (target.path / BEGUN).iterdir()
@@ -1109,6 +1111,7 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
         await target.files.remove_leftovers()
 
         assert 0 < await pull() <= size - MIB
+        assert told[-1] == size, "what was here before counts, too"
         assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
         assert target.stored() == [blob(1).hex()]
 

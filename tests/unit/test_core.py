@@ -18,7 +18,7 @@ from sos.catalog.model import AccessKeyId, BlobId, NodeId
 from sos.clock import ManualClock
 from sos.core.catchup import CatchUp, MemberView
 from sos.core.floor import FloorSamples
-from sos.core.gossip import REPORT_S, Backlog, Peers, check_digests, check_leader
+from sos.core.gossip import REPORT_S, Backlog, Peers, check_digests, check_leader, who_differs
 from sos.core.holders import HolderReports
 from sos.core.messages import (
     AppKind,
@@ -554,6 +554,19 @@ def test_one_bad_leader_stops_no_good_member() -> None:
     """The leader has no better claim than others: only the one in the minority stops."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
     assert check_digests(good, [_report(bad), _report(good)], majority=2) == 2048
+
+
+def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
+    """Not only in the seconds in which both tell of the same index."""
+    other = NodeId("n2@0000000000000002")
+    found = who_differs({1024: b"a", 1500: b"b"}, {other: _report({1024: b"a", 1500: b"x"})}, {})
+    assert found == {other: 1500}
+
+    own = {1024: b"a", 1600: b"c"}
+    assert who_differs(own, {other: _report({1024: b"a", 1601: b"y"})}, found) == found
+    assert who_differs(own, {other: None}, found) == found
+    assert not who_differs(own, {other: _report(own)}, found)
+    assert not who_differs(own, {}, found)
 
 
 def test_without_a_majority_of_digests_nobody_decides() -> None:

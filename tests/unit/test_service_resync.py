@@ -536,6 +536,7 @@ def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> No
     bed.disk.errors[blob(1)] = Corruption("no good copy of block 7 found")
 
     assert bed.run()["failed"] == 0
+    assert not any(gained or lost for gained, lost in bed.catalog.reports)
 
 
 def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
