@@ -51,11 +51,9 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     run.check()
 
 
-@pytest.mark.parametrize(
-    ("delay_s", "is_far"), [(0.0001, False), (0.02, True)], ids=["near", "far"]
-)
+@pytest.mark.parametrize(("delay_s", "blocks_max"), [(0.0001, 2), (0.02, 8)], ids=["near", "far"])
 def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
-    run: Run, monkeypatch: pytest.MonkeyPatch, delay_s: float, is_far: bool
+    run: Run, monkeypatch: pytest.MonkeyPatch, delay_s: float, blocks_max: int
 ) -> None:
     """What is asked for comes in a burst, and again after a kill; but a far holder is not asked for each block."""
     cluster, (run.asked, _, target) = run.cluster, run.roles()
@@ -75,8 +73,7 @@ def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
 
     run.until(cluster.is_whole)
 
-    assert sum(asked) == 32
-    assert max(asked) >= 8 if is_far else max(asked) <= 2, asked
+    assert (sum(asked), max(asked)) == (32, blocks_max), asked
 
 
 def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
