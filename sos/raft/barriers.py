@@ -80,8 +80,11 @@ class Barriers:
             if seq is not None:
                 for peer in self._membership.connected_voters():
                     self._send(peer, m.ReadAsk(seq, term))
-        membership = self._membership
-        for index, waiters in rounds.finished(
+        self._answer_confirmed()
+
+    def _answer_confirmed(self) -> None:
+        term, membership = self._core.term(), self._membership
+        for index, waiters in self._rounds.finished(
             term=term, voters=membership.voters, self_node=membership.self_id
         ):
             for waiter in waiters:
@@ -94,6 +97,8 @@ class Barriers:
         """A peer stands by our term, after the question."""
         if answer.is_current and answer.term == self._core.term() and self._core.is_leader():
             self._rounds.answered(peer, answer.seq, answer.term)
+            # First: the next round waits for the end of this one, and no further peer may answer.
+            self._answer_confirmed()
             self._turn_rounds()
 
     def asked_by(self, peer: str, ask: m.BarrierAsk) -> None:

@@ -238,6 +238,27 @@ def test_a_question_in_the_leaders_term_counts_as_a_confirmation(
     assert any(isinstance(frame, ReadAsk) for frame in frames) == asks_others
 
 
+@pytest.mark.parametrize(("nodes", "silent"), [(3, 0), (3, 1), (4, 1), (5, 2)])
+def test_a_read_that_came_during_a_round_has_the_next_one_at_once(nodes: int, silent: int) -> None:
+    """Where a bare majority answered, nothing came after the round's end, and such a read waited for a tick."""
+    bed, leader, others = _ready(nodes)
+    bed.network.delay_s = (0.0005, 0.0005)
+    for host in others[:silent]:
+        bed.network.isolate(host.name)
+    answered_at: list[float] = []
+
+    for _ in range(10):  # a tick comes by chance during some
+        bed.world.run_for(0.033)
+        start = bed.world.now
+        answered_at.clear()
+        for _ in range(2):
+            bed.read(leader, then=lambda _: answered_at.append(bed.world.now))
+        assert bed.world.wait_for(lambda: len(answered_at) == 2, 1.0, 1e-4)
+
+        assert answered_at[1] - start < 0.003, "more than two round trips"
+    bed.check()
+
+
 def test_only_the_leader_takes_proposals() -> None:
     """P3: elsewhere they are refused, and certainly have no effect."""
     bed, _, others = _ready()
