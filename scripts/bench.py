@@ -605,9 +605,6 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
         if "scrub" in chosen:
             say("every node re-reads its replicas")
             await measure_scrub(figures, cluster, bench, max(64, int(1024 * arguments.scale)))
-        if "resync" in chosen:
-            say("a node returns and gets large and small blobs, under load")
-            await _bench_nodes.measure_resync(figures, cluster.directory, arguments.scale)
         if "members" in chosen:
             say("a fourth member comes and goes, under load")
             await _bench_nodes.measure_members(figures, cluster, arguments.scale)
@@ -623,6 +620,12 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
         if "failover" in chosen:
             say(f"{arguments.kills} leader kills")
             await measure_failover(figures, cluster, arguments.kills)
+        if "resync" in chosen:
+            say("a node returns and gets large and small blobs, under load")
+            for node in cluster.nodes:  # it makes its own clusters, and idle nodes take turns, too
+                if node.process is not None:
+                    await asyncio.to_thread(node.kill)
+            await _bench_nodes.measure_resync(figures, cluster.directory, arguments.scale)
     return figures
 
 

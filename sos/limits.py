@@ -65,7 +65,8 @@ RESYNC_PARALLEL: Final = 16  # small blobs under way to one member at a time: th
 RESYNC_BUNDLE_BLOBS: Final = 32  # ... and those that come together from one holder, each of at most
 RESYNC_BUNDLE_BLOB_BYTES: Final = 128 * KIB
 RESYNC_PARALLEL_BUNDLES: Final = 4  # half of them come while the others are synced
-RESYNC_PARALLEL_LARGE: Final = 4  # and blobs larger than a block: each holds a few MiB
+RESYNC_PARALLEL_LARGE: Final = 4  # and large ones: what is asked for at once comes in one burst
+RESYNC_LARGE_BYTES: Final = 256 * KIB  # a blob beyond this is one of those
 RESYNC_BATCH_BLOBS: Final = (
     1024  # blobs asked for in one message: a kill repeats at most the unreported ones
 )

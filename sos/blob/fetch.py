@@ -177,7 +177,7 @@ class BlobReader:
         self._pulling += asked
         try:
             async with self._files.under_way.alone((blob_id,)):
-                if await self._has_sound(wanted, pace):
+                if await self._has_sound(wanted, pace, progress):
                     return 0
                 try:
                     return await self._copy(wanted, pace, progress, goes_on=True)
@@ -206,7 +206,9 @@ class BlobReader:
             await sink.commit()
             return size_bytes - begun
 
-    async def _has_sound(self, wanted: _Wanted, pace: Pace) -> bool:
+    async def _has_sound(
+        self, wanted: _Wanted, pace: Pace, progress: Callable[[int], None]
+    ) -> bool:
         """Whether a copy is here that nobody counts yet, and every byte of it is right.
 
         A node that was renewed after damage kept its blobs, on a disk that damaged something else. What is bad is
@@ -217,7 +219,10 @@ class BlobReader:
                 wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64, from_disk=True
             )
             async with file, aclosing(file.read_blocks(0, file.block_count)) as blocks:
+                sound_bytes = 0
                 async for block in blocks:
+                    sound_bytes += len(block)
+                    progress(sound_bytes)
                     await pace(len(block))
         except (FileNotFoundError, Corruption):
             return False

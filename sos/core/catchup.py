@@ -7,6 +7,7 @@ without a word to the catalog (its *doubt* rises, or its gateway is away), and o
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -25,6 +26,8 @@ _RETRY_S_MAX: Final = (
 _LOW_RETRY_S: Final = 120.0
 _COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
+# The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
+_RATE_S: Final = 30.0
 _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
 
 
@@ -62,6 +65,18 @@ class _Care:
     retry_at: float = 0.0
     started: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
+    # When how many bytes were done; the first is the last one before ``_RATE_S`` began.
+    marks: deque[tuple[float, int]] = field(default_factory=deque)
+
+    def note(self, progress: dict[str, Any], now: float) -> None:
+        self.progress = progress
+        self.marks.append((now, progress.get("bytes_done", 0)))
+        while now - self.marks[1][0] >= _RATE_S:
+            self.marks.popleft()
+
+    def bytes_s(self, now: float) -> float:
+        (since, before), (_, done) = self.marks[0], self.marks[-1]
+        return max(done - before, 0) / max(now - since, 0.001)
 
     def retry_soon(self, now: float) -> None:
         """Something has changed: earlier failures say nothing of the next attempt."""
@@ -157,6 +172,7 @@ class CatchUp:
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt = now, doubt
+        care.marks = deque([(now, 0)])
         care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
         if care.job_id is None:
             care.retry_at = now + _RETRY_S
@@ -167,7 +183,7 @@ class CatchUp:
         """A running job said how far it is."""
         for care in self._care.values():
             if care.job_id == job_id:
-                care.progress = values
+                care.note(values, self._clock.monotonic())
 
     # --- status -----------------------------------------------------------------------------------
     def is_compared(self, member: MemberView) -> bool:
@@ -187,20 +203,19 @@ class CatchUp:
         care = self._care.get(node)
         if care is None or care.job_id is None or "bytes_done" not in care.progress:
             return None
-        elapsed = self._clock.monotonic() - care.started
         shown = {name: care.progress.get(name) for name in _SHOWN}
-        return {**shown, "bytes_s": round(care.progress["bytes_done"] / max(elapsed, 0.001))}
+        return {**shown, "bytes_s": round(care.bytes_s(self._clock.monotonic()))}
 
     def eta_s(self, node: NodeId) -> float | None:
-        """Seconds that the running resync still takes at its pace so far; None when none runs or none is known."""
+        """Seconds that the running resync still takes at its recent pace; None when none runs or none is known."""
         care = self._care.get(node)
         if care is None or care.job_id is None:
             return None
         done, total = care.progress.get("bytes_done"), care.progress.get("bytes_total")
-        elapsed = self._clock.monotonic() - care.started
-        if not isinstance(done, int) or not isinstance(total, int) or done <= 0 or elapsed <= 0:
+        bytes_s = care.bytes_s(self._clock.monotonic())
+        if not isinstance(done, int) or not isinstance(total, int) or not bytes_s:
             return None
-        return round((total - done) / (done / elapsed), 1)
+        return round((total - done) / bytes_s, 1)
 
 
 def _still_counts(care: _Care, member: MemberView) -> bool:

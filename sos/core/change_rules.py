@@ -110,7 +110,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     owed = situation.blobs_owed.get(node)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}"
     if owed is None:
-        text = f"{name} is a member; its blobs are being compared"
+        text = f"{name} is a member; its blobs are compared, and it gets what it lacks"
         return _working(text, eta_s=situation.eta_s.get(node))
     holders = [one for one, held in situation.held_alone.items() if held]
     if holders and owed == situation.unreachable_blobs:

@@ -205,22 +205,15 @@ def check_leader(*, log_end: int, applied_index: int) -> None:
         )
 
 
-def check_digests(
-    own: Mapping[int, bytes], others: Sequence[NodeReport], *, majority: int
-) -> int | None:
+def check_digests(own: Mapping[int, bytes], others: Sequence[NodeReport], *, majority: int) -> None:
     """Equal index, equal digest: a node that stands alone against a majority of the members stops.
 
     The leader has no better claim than others: one leader that rotted would stop all good members. Where no
-    majority is known nobody decides: a third report will.
-    Returns: the highest index at which others differ from this node, None when nobody does. Raises: FatalStop.
+    majority is known nobody decides: a third report will. Raises: FatalStop.
     """
-    differs: int | None = None
     theirs = [dict(report.digests) for report in others]
     for index, mine in own.items():
         votes = Counter([mine, *(digests[index] for digests in theirs if index in digests)])
-        if len(votes) == 1:
-            continue
-        differs = index if differs is None else max(index, differs)
         digest, count = votes.most_common(1)[0]
         if digest != mine and count >= majority:
             raise FatalStop(
@@ -228,7 +221,6 @@ def check_digests(
                 f"index {index}",
                 exit_code=EXIT_DAMAGE,
             )
-    return differs
 
 
 def who_differs(

@@ -39,7 +39,6 @@ class Rounds:
         self._proposing: dict[type, asyncio.Task[None]] = {}  # by kind of command
         self._loop = asyncio.get_running_loop()
         self._digests: dict[int, bytes] = {}
-        self._differs_at: int | None = None
         self.differing: dict[NodeId, int] = {}  # see ``who_differs``
         self._stopped = StoppedReaders(os.getppid(), looks_max=round(stopped_reader_s))
 
@@ -185,16 +184,16 @@ class Rounds:
         members = node.raft.members
         others = [NodeId(m.node) for m in members.members if m.node != node.node]
         reports = {other: node.peers.report(other) for other in others}
-        self.differing = who_differs(self._digests, reports, self.differing)
         known = [report for report in reports.values() if report is not None]
         try:
-            differs = check_digests(self._digests, known, majority=members.majority)
+            check_digests(self._digests, known, majority=members.majority)
         except FatalStop as error:
             node.stop(error)
             return
-        if differs is not None and differs != self._differs_at:
-            log.error("core.digests.differ", index=differs)
-        self._differs_at = differs
+        before, self.differing = self.differing, who_differs(self._digests, reports, self.differing)
+        for other, index in self.differing.items():
+            if other not in before:
+                log.error("core.digests.differ", member=other, index=index)
 
     def sample_floor(self) -> None:
         node = self._member

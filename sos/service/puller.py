@@ -21,11 +21,11 @@ from sos.checksum import crc64nvme
 from sos.errors import Corruption, DiskFull, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
-    BLOCK_BYTES,
     RESYNC_BATCH_BLOBS,
     RESYNC_BLOB_BYTES,
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
+    RESYNC_LARGE_BYTES,
     RESYNC_PARALLEL,
     RESYNC_PARALLEL_BUNDLES,
     RESYNC_PARALLEL_LARGE,
@@ -236,7 +236,7 @@ class Puller:
         def came(size_bytes: int) -> None:
             pulling.begun[record.blob] = size_bytes
 
-        slots = self._slots if record.size_bytes <= BLOCK_BYTES else self._slots_of_large
+        slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._slots_of_large
         async with slots:
             await self._courtesy.take(RESYNC_BLOB_BYTES)
             try:

@@ -1062,10 +1062,16 @@ def test_pull(tmp_path: Path) -> None:
         flip(made[0].file(blob(1)), 5)
         holders = [node.address for node in made[:2]]
         for wanted in (SIZE, 0):
+            told: list[int] = []
             copied = await made[2].reader.pull(
-                blob_id=blob(1), size_bytes=SIZE, crc64=written.crc64, holders=holders
+                blob_id=blob(1),
+                size_bytes=SIZE,
+                crc64=written.crc64,
+                holders=holders,
+                progress=told.append,
             )
             assert copied == wanted
+            assert told == [*range(MIB, SIZE, MIB), SIZE], "also of what is only read again"
             for node in made[:2]:
                 await node.stop_serving()
         assert len(await made[2].read(written, [made[2]])) == SIZE

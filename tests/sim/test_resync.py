@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 import pytest
@@ -74,6 +76,36 @@ def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
     run.until(cluster.is_whole)
 
     assert (sum(asked), max(asked)) == (32, blocks_max), asked
+
+
+@pytest.mark.parametrize("size_bytes", [200 * KIB, 300 * KIB, MIB])
+def test_a_few_mib_are_asked_for_at_once_whatever_the_size_of_the_blobs(
+    run: Run, monkeypatch: pytest.MonkeyPatch, size_bytes: int
+) -> None:
+    """Sixteen blobs of a block each were: their holders read and sent them in one burst, and clients waited 50 ms."""
+    cluster, (run.asked, _, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    for number in range(20):
+        run.put(f"missed-{number}", size_bytes)
+    under_way = [0]
+    get = PeerClient.get
+
+    @asynccontextmanager
+    async def noted(
+        peers: PeerClient, peer: Any, blob: Any, start: int, stop: int, **more: Any
+    ) -> AsyncIterator[Any]:
+        under_way.append(under_way[-1] + stop - start)
+        async with get(peers, peer, blob, start, stop, **more) as answer:
+            yield answer
+        under_way.append(under_way[-1] - (stop - start))
+
+    monkeypatch.setattr(PeerClient, "get", noted)
+    cluster.streams.delay_s = (0.01, 0.01)
+    cluster.machines[target.name] = target
+
+    run.until(cluster.is_whole)
+
+    assert 4 * size_bytes <= max(under_way) <= 4 * MIB
 
 
 def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:

@@ -474,6 +474,20 @@ def _member(
     )
 
 
+def test_rate_and_time_left_follow_the_last_half_minute() -> None:
+    """What a killed copy left counts as done, but is no sign of speed; and clients may slow a resync down."""
+    clock, jobs = ManualClock(), Jobs()
+    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    care.update([_member()])
+
+    for second in range(1, 41):
+        clock.advance(1)
+        care.progress(1, {"bytes_done": 40_000 + 100 * second, "bytes_total": 50_000})
+
+    assert (care.resync(N2) or {})["bytes_s"] == 100
+    assert care.eta_s(N2) == 60.0
+
+
 def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() -> None:
     """Design 10: the full comparison is the truth; the owed list only saves time."""
     clock, jobs = ManualClock(), Jobs()
@@ -545,7 +559,7 @@ def test_the_sweep_floor_never_names_an_index_younger_than_its_age(
 def test_digests_that_differ_at_one_index_stop_the_node() -> None:
     """House style 7: members compare digests at equal index; who stands against a majority stops."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
-    assert check_digests(good, [_report(good), _report({3072: b"c"})], majority=2) is None
+    assert _differing(good, good, {3072: b"c"}, majority=2) == []
     with pytest.raises(FatalStop):
         check_digests(bad, [_report(good), _report(good)], majority=2)
 
@@ -553,7 +567,7 @@ def test_digests_that_differ_at_one_index_stop_the_node() -> None:
 def test_one_bad_leader_stops_no_good_member() -> None:
     """The leader has no better claim than others: only the one in the minority stops."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
-    assert check_digests(good, [_report(bad), _report(good)], majority=2) == 2048
+    assert _differing(good, bad, good, majority=2) == [2048]
 
 
 def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
@@ -572,13 +586,19 @@ def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
 def test_without_a_majority_of_digests_nobody_decides() -> None:
     """One against one: a third report decides, and until then both say that they differ."""
     good, bad = {1024: b"a"}, {1024: b"x"}
-    assert check_digests(good, [_report(bad)], majority=2) == 1024
-    assert check_digests(bad, [_report(good)], majority=2) == 1024
-    assert check_digests(good, [_report(bad), _report({1024: b"y"})], majority=2) == 1024
-    five = [_report(bad), _report(bad), _report(good)]
-    assert check_digests(good, five, majority=3) == 1024, "two and two of five"
+    assert _differing(good, bad, majority=2) == [1024]
+    assert _differing(bad, good, majority=2) == [1024]
+    assert _differing(good, bad, {1024: b"y"}, majority=2) == [1024, 1024]
+    assert _differing(good, bad, bad, good, majority=3) == [1024, 1024], "two and two of five"
     with pytest.raises(FatalStop):
-        check_digests(good, [*five, _report(bad)], majority=3)
+        _differing(good, bad, bad, good, bad, majority=3)
+
+
+def _differing(own: dict[int, bytes], *others: dict[int, bytes], majority: int) -> list[int]:
+    """The log indexes at which others differ from a node that goes on. Raises: FatalStop."""
+    reports = {NodeId(f"n{number}"): _report(digests) for number, digests in enumerate(others)}
+    check_digests(own, list(reports.values()), majority=majority)
+    return list(who_differs(own, dict(reports), {}).values())
 
 
 def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeReport:

@@ -24,11 +24,12 @@ WORDS = frozenset(
     }
 )
 RANKS = {
-    "sos.__main__": 7,
-    "sos.cli": 6,
-    "sos.supervisor": 5,
-    "sos.verify": 5,
-    "sos.prove": 5,
+    "sos.__main__": 8,
+    "sos.cli": 7,
+    "sos.supervisor": 6,
+    "sos.verify": 6,
+    "sos.prove": 6,
+    "sos.launcher": 5,
     "sos.core": 4,
     "sos.gateway": 4,
     "sos.s3": 3,
