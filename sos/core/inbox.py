@@ -130,6 +130,11 @@ class Inbox:
 
         self._raft.barrier(answered)
 
+    def flush(self) -> None:
+        """Send the answers so far, to every peer that forwarded operations."""
+        for origin in self._origins.values():
+            origin.flush()
+
     def _origin(self, peer: NodeId) -> RemoteOrigin:
         origin = self._origins.get(peer)
         if origin is None:

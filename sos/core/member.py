@@ -225,7 +225,7 @@ class Member:
             floor_age_s=config.test.orphan_age_s,
             stopped_reader_s=config.test.stopped_reader_s,
         )
-        inbox = Inbox(
+        self._inbox = Inbox(
             raft=self.raft,
             proposer=self.proposer,
             peers=self.peers,
@@ -235,7 +235,8 @@ class Member:
             change_requests=self.change_requests,
             log_holds=self.log_holds,
         )
-        self.raft.on_app = inbox.take
+        self.raft.on_app = self._inbox.take
+        self.raft.flush_results = self._flush_results
         self._is_tick_due = False
         self._later_tick: asyncio.TimerHandle | None = None
         self._is_closed = False
@@ -333,6 +334,10 @@ class Member:
         leader = self.raft.leader
         if leader != self._leader or self.raft.is_leader != self._is_leader:
             self._leader_changed(leader)
+
+    def _flush_results(self) -> None:
+        self._inbox.flush()
+        self._link.flush()
 
     def _leader_changed(self, leader: str | None) -> None:
         self._leader = leader

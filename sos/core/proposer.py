@@ -257,10 +257,11 @@ class RemoteOrigin:
 
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
         if not self._answers:
-            self._loop.call_soon(self._flush)
+            self._loop.call_soon(self.flush)
         self._answers.append((request_id, int(answer), payload))
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Send the answers so far."""
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
             # A lost message is an unknown outcome over there, and the same request id comes again.

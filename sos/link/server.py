@@ -82,10 +82,11 @@ class Connection(asyncio.Protocol):
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
         """Answer one operation (after the hello; a lost connection swallows it)."""
         if not self._answers:
-            self._server.loop.call_soon(self._flush)
+            self._server.loop.call_soon(self.flush)
         self._answers.append((request_id, int(answer), payload))
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Send the answers so far."""
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
             self.send(encode_frame(Kind.RESULTS, self._server.applied_index, rows))
@@ -203,6 +204,11 @@ class LinkServer:
         frame = encode_state(state)
         for connection in self.connections:
             connection.send(frame)
+
+    def flush(self) -> None:
+        """Send the answers so far, to every gateway."""
+        for connection in self.connections:
+            connection.flush()
 
     @property
     def is_serving(self) -> bool:

@@ -39,10 +39,13 @@ class Applying:
         clock: Clock,
         settings: RaftSettings,
         wake: Callable[[], None],
+        flush_results: Callable[[], None],
         has_room: Callable[[], bool],
         is_laborious: Callable[[bytes], bool],
     ) -> None:
-        """``has_room``: whether the state machine's disk takes more now; asked only when that is needed.
+        """``flush_results``: what proposers were told leaves this process now, not at the end of the loop's turn.
+
+        ``has_room``: whether the state machine's disk takes more now; asked only when that is needed.
 
         ``is_laborious``: whether a payload takes longer to apply than a commit does. Such an entry is not gathered with later
         ones: the next reader would wait for all of that work.
@@ -55,6 +58,7 @@ class Applying:
         self._clock = clock
         self._settings = settings
         self._wake = wake
+        self._flush_results = flush_results
         self._has_room = has_room
         self._is_laborious = is_laborious
         self._seen_index = 0  # of the last entry that was asked whether it is
@@ -100,6 +104,8 @@ class Applying:
                 is_enough = self._machine.held_bytes >= self._settings.held_bytes_max
                 is_due = is_enough or (bool(self._wanted) and self._wanted[0] <= held)
         if is_due:
+            if is_news and leads:
+                self._flush_results()
             self._commit(held)
             if not leads and held < commit_index:
                 # a backlog: new pages for the next part cost more than all that is done with them

@@ -63,12 +63,15 @@ class Barriers:
                 self._send(stranded.node, m.BarrierAnswer(stranded.seq, core.term(), 0))
         leader = core.leader()
         if leader is not None and core.is_connected(leader):
+            questions.follow(core.term())
             seq = questions.next_question(now_s=self._clock.monotonic())
             if seq is not None:
                 self._send(leader, m.BarrierAsk(seq, core.term()))
 
     def _turn_rounds(self) -> None:
         """The leader's part: begin a round if one is due, and end those that a majority confirmed."""
+        # First, too: the next round waits for the end of this one, and no further peer may answer.
+        self._answer_confirmed()
         core, rounds = self._core, self._rounds
         term = core.term()
         if (
@@ -97,8 +100,6 @@ class Barriers:
         """A peer stands by our term, after the question."""
         if answer.is_current and answer.term == self._core.term() and self._core.is_leader():
             self._rounds.answered(peer, answer.seq, answer.term)
-            # First: the next round waits for the end of this one, and no further peer may answer.
-            self._answer_confirmed()
             self._turn_rounds()
 
     def asked_by(self, peer: str, ask: m.BarrierAsk) -> None:

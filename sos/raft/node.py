@@ -75,6 +75,9 @@ class RaftNode:
         self.may_elect: Callable[[int, int], bool] = lambda _index, _term: True
         self.on_app: Callable[[NodeId, bytes], None] = _drop_app
         self.on_need_snapshot: Callable[[NodeId, int], None] = _drop_need
+        self.flush_results: Callable[[], None] = (
+            _nothing  # proposers gather what ``done`` told them
+        )
         self.room_bytes: Callable[[], int] = _unlimited  # free bytes of the disk; see RaftSettings
         self.has_apply_room: Callable[[], bool] = _always  # for what is applied next
         self.is_laborious: Callable[[bytes], bool] = lambda _: False  # see ``Applying``
@@ -154,6 +157,7 @@ class RaftNode:
             clock=clock,
             settings=settings,
             wake=self._wake,
+            flush_results=self._flush_results,
             has_room=lambda: self.has_apply_room(),
             is_laborious=lambda payload: self.is_laborious(payload),
         )
@@ -410,6 +414,7 @@ class RaftNode:
     # --- the turn ---------------------------------------------------------------------------------
     def _turn(self) -> None:
         core, log = self._core, self._log
+        self._links.flush()  # answers to what came since the last turn do not wait for this one
         self._candidacy.turn()
         if self._proposals.are_queued and self._proposals.take():
             self.send_appends()  # at once: the library would wait for its next heartbeat
@@ -476,6 +481,10 @@ class RaftNode:
 
     def apply_committed(self) -> bool:
         return self._applying.turn()
+
+    def _flush_results(self) -> None:
+        self.flush_results()
+        self._links.flush()
 
     def core_send(self, node: NodeId, message: Mapping[str, object]) -> None:
         """The few messages that the core makes itself; acknowledgements wait for the sync."""
@@ -623,7 +632,7 @@ def _unlimited() -> int:
 
 
 def _nothing() -> None:
-    """No loop yet."""
+    """No loop yet, and no core."""
 
 
 def _ignore(after_s: float) -> None:

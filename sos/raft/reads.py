@@ -21,7 +21,7 @@ class _Round(Generic[Waiter]):
     seq: int
     term: int
     index: int
-    started_s: float
+    asked_s: float
     waiters: list[Waiter]
     confirmed: set[str] = field(default_factory=set)
 
@@ -31,7 +31,9 @@ class ReadRounds(Generic[Waiter]):
     """The leader's side. All waiters that came before a round began share it."""
 
     seq: int  # starts at random: an answer to a former life's question must not match
-    again_s: float  # a round without a majority for this long does not hold up the next
+    again_s: (
+        float  # a round without a majority for this long is asked again, or the next one begins
+    )
     _waiting: list[Waiter] = field(default_factory=list)
     _rounds: list[_Round[Waiter]] = field(default_factory=list)
 
@@ -39,11 +41,12 @@ class ReadRounds(Generic[Waiter]):
         self._waiting.append(waiter)
 
     def begin(self, *, now_s: float, term: int, commit_index: int) -> int | None:
-        """Start a round if anybody waits and no young one is under way; returns its number."""
+        """The number of a round to ask for now: a new one if anybody waits, else the last one again; none beside a young one."""
+        if self.idle or (self._rounds and now_s - self._rounds[-1].asked_s < self.again_s):
+            return None
         if not self._waiting:
-            return None
-        if self._rounds and now_s - self._rounds[-1].started_s < self.again_s:
-            return None
+            self._rounds[-1].asked_s = now_s
+            return self._rounds[-1].seq
         self.seq += 1
         waiters, self._waiting = self._waiting, []
         self._rounds.append(_Round(self.seq, term, commit_index, now_s, waiters))
@@ -125,6 +128,7 @@ class BarrierQuestions:
     _asked: list[LocalBarrier] = field(default_factory=list)
     _not_before_s: float = float("-inf")
     _again_at_s: float = float("inf")
+    _term: int = 0  # of the leader that is asked
 
     def add(self, waiter: LocalBarrier) -> None:
         self._waiting.append(waiter)
@@ -132,6 +136,12 @@ class BarrierQuestions:
     @property
     def idle(self) -> bool:
         return not self._waiting and not self._asked
+
+    def follow(self, term: int) -> None:
+        """The leader of ``term`` is the one to ask: nobody waits for an earlier one, who may be silent."""
+        if term != self._term:
+            self._term, self._not_before_s = term, float("-inf")
+            self.put_back()
 
     def next_question(self, *, now_s: float) -> int | None:
         """The number of a question to ask now; an old one without answer is given up."""

@@ -1,4 +1,4 @@
-"""Whole nodes of which one has a gateway, but for a while no core to ask. Times are virtual."""
+"""Whole nodes: what a gateway gets from its core, and what it does without one. Times are virtual."""
 
 from __future__ import annotations
 
@@ -89,3 +89,28 @@ def test_a_link_that_breaks_at_any_message_swaps_once(
         assert message < 100
 
     assert message > 4, "a command, a barrier, and their answers"
+
+
+@pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
+def test_a_write_is_answered_before_a_commit_that_is_due_at_once(
+    run: Run, monkeypatch: pytest.MonkeyPatch, role: int
+) -> None:
+    """Decision 16: its answer lay in the core until the end of the turn, behind the catalog's sync."""
+    machines = run.roles()
+    leader, run.asked = machines[0], machines[role]
+    assert leader.member is not None
+    assert leader.store is not None
+    commit = leader.store.commit
+
+    def slowly() -> None:
+        leader.loops()[0].clock.spent_s += 0.2
+        commit()
+
+    monkeypatch.setattr(leader.store, "commit", slowly)
+    leader.member.raft.is_laborious = lambda _: True
+    began = run.cluster.world.now
+
+    run.put("new", _INLINE_BYTES)
+
+    assert "new" in run.stored
+    assert run.answered_at - began < 0.1

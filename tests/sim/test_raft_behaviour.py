@@ -259,6 +259,40 @@ def test_a_read_that_came_during_a_round_has_the_next_one_at_once(nodes: int, si
     bed.check()
 
 
+def test_a_round_whose_question_was_lost_is_asked_again() -> None:
+    """Only a further read began another round, and a gateway asks one at a time: it got 503 after 3 s."""
+    bed, leader, (silent, needed) = _ready()
+    bed.network.isolate(silent.name)
+    answers: list[int | None] = []
+
+    bed.read(leader, then=answers.append)
+    bed.network.reset(leader.name, needed.name)
+
+    assert bed.world.wait_for(lambda: bool(answers), 1.0, 0.01)
+    assert answers[0] is not None
+    bed.check()
+
+
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_a_read_asks_a_new_leader_at_once(seed: int) -> None:
+    """It waited up to 250 ms more for the answer of the old one, who was silent but seemed connected."""
+    settings = BedSettings()  # a read outlasts an election of several rounds
+    bed = Bed(seed, replace(settings, raft=replace(settings.raft, barrier_s_max=5.0)))
+    leader = bed.wait_leader()
+    bed.world.run_for(0.5)
+    others = [host for host in bed.hosts.values() if host is not leader]
+    bed.network.drop = lambda source, target, _: leader.name in (source, target)
+    answers: list[int | None] = []
+    for host in others:
+        bed.read(host, then=answers.append)
+
+    assert bed.world.wait_for(lambda: any(_raft(host).is_leader for host in others), 3.0, 0.001)
+
+    assert bed.world.wait_for(lambda: len(answers) == 2, 0.04, 0.001)
+    assert None not in answers
+    bed.check()
+
+
 def test_only_the_leader_takes_proposals() -> None:
     """P3: elsewhere they are refused, and certainly have no effect."""
     bed, _, others = _ready()

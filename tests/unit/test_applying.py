@@ -64,6 +64,7 @@ def _applying(
         clock=clock or SimClock(World(1)),
         settings=RaftSettings(apply_entries_max=10, apply_gather_s=gather_s),
         wake=lambda: None,
+        flush_results=lambda: None,
         has_room=lambda: True,
         is_laborious=lambda payload: len(payload) > 500,
     )

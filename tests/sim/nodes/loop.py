@@ -115,6 +115,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._is_turn_due = False
         if not self.runs:
             return
+        if self.world.now < self._busy_until:  # it was made due by the turn that still lasts
+            self._schedule()
+            return
         asyncio._set_running_loop(self)
         sys.set_asyncgen_hooks(finalizer=self._close_generator)
         try:
