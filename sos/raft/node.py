@@ -75,9 +75,8 @@ class RaftNode:
         self.may_elect: Callable[[int, int], bool] = lambda _index, _term: True
         self.on_app: Callable[[NodeId, bytes], None] = _drop_app
         self.on_need_snapshot: Callable[[NodeId, int], None] = _drop_need
-        self.flush_results: Callable[[], None] = (
-            _nothing  # proposers gather what ``done`` told them
-        )
+        # Proposers gather what ``done`` told them; this has them send it.
+        self.flush_results: Callable[[], None] = _nothing
         self.room_bytes: Callable[[], int] = _unlimited  # free bytes of the disk; see RaftSettings
         self.has_apply_room: Callable[[], bool] = _always  # for what is applied next
         self.is_laborious: Callable[[bytes], bool] = lambda _: False  # see ``Applying``

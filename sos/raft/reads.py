@@ -31,9 +31,8 @@ class ReadRounds(Generic[Waiter]):
     """The leader's side. All waiters that came before a round began share it."""
 
     seq: int  # starts at random: an answer to a former life's question must not match
-    again_s: (
-        float  # a round without a majority for this long is asked again, or the next one begins
-    )
+    # A round without a majority for this long is asked again, or the next one begins.
+    again_s: float
     _waiting: list[Waiter] = field(default_factory=list)
     _rounds: list[_Round[Waiter]] = field(default_factory=list)
 
