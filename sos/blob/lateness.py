@@ -12,6 +12,8 @@ from sos.catalog.model import NodeId
 from sos.clock import Clock
 
 SLOW_S: Final = 0.1  # behind the quorum; a busy but healthy member is some ten milliseconds late
+# Of a write that waited for the copy: under full load a healthy member is later than SLOW_S, and waiting keeps it in step.
+_BORNE_SHARE: Final = 0.25
 _BELIEVED_S: Final = 10.0  # without news the next write waits again
 
 
@@ -27,9 +29,9 @@ class Lateness:
         at = self._late_at.get(node)
         return at is not None and self._clock.monotonic() - at < _BELIEVED_S
 
-    def finished(self, node: NodeId, *, behind_s: float) -> None:
-        """``node`` was done with a blob so long after the quorum was."""
-        if behind_s < SLOW_S:
+    def finished(self, node: NodeId, *, behind_s: float, write_s: float = 0.0) -> None:
+        """``node`` was done with a blob so long after the quorum was. ``write_s``: what the quorum took, if the write waited on."""
+        if behind_s < max(SLOW_S, _BORNE_SHARE * write_s):
             self._late_at.pop(node, None)
         else:
             self._late_at[node] = self._clock.monotonic()

@@ -127,7 +127,7 @@ class BlobWriter:
             self._undo(upload, members)
             raise
         written = upload.result()
-        self._leave_late(upload, members, quorum_at)
+        self._leave_late(upload, members, quorum_at, took)
         return written
 
     async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
@@ -160,12 +160,15 @@ class BlobWriter:
         """Whether writes do not wait for ``node`` beyond their quorum."""
         return self._peers.is_suspect(node) or self._lateness.is_late(node)
 
-    def _leave_late(self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float) -> None:
+    def _leave_late(
+        self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float, took_s: float
+    ) -> None:
         """Members that did not make it in time: suspect until they answer a probe; a late answer is still reported."""
         addresses = {member.node: member for member in members}
         for lane in upload.lanes:
             if upload.holds(lane):
-                self._lateness.finished(lane.node, behind_s=0.0)
+                behind_s = upload.stored_at(lane) - quorum_at
+                self._lateness.finished(lane.node, behind_s=behind_s, write_s=took_s)
             if lane.node != self._self_id and (lane.is_alive or lane.was_dropped):
                 self._peers.suspect(addresses[lane.node])
             if lane.is_alive and self._laggards.linger(lane):

@@ -19,6 +19,7 @@ from sos.blob.replicas import BlobWriter
 from sos.blob.room import UploadRoom
 from sos.blob.upload import WrittenBlob
 from sos.catalog.model import BlobId, NodeId
+from sos.clock import Clock
 from sos.errors import FatalStop
 
 CLUSTER = b"cluster-id-16byt"
@@ -82,7 +83,9 @@ class Node:
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
         )
 
-    def new_writer(self, *, room: UploadRoom | None = None) -> BlobWriter:
+    def new_writer(
+        self, *, room: UploadRoom | None = None, clock: Clock | None = None
+    ) -> BlobWriter:
         return BlobWriter(
             self.files,
             self.peers,
@@ -90,6 +93,7 @@ class Node:
             is_named=self.named.__contains__,
             on_late_holder=lambda blob, node: self.late.append((blob, node)),
             room=room,
+            clock=clock,
         )
 
     async def start(self) -> None:

@@ -7,8 +7,8 @@ import gc
 import os
 import threading
 import tracemalloc
-from collections.abc import Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
@@ -83,6 +83,38 @@ def test_a_member_that_stands_still_does_not_take_the_memory_of_all_uploads(
             await writer.close()
 
         assert [set(one.holders) for one in written] == [{made[0].id, made[1].id}] * uploads
+
+    run(tmp_path, 3, test)
+
+
+@pytest.mark.parametrize(("behind_s", "is_slow"), [(0.2, False), (0.4, True)])
+def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, behind_s: float, is_slow: bool
+) -> None:
+    """Scenario 35. A write of a second waits half as long for a third copy: a stalled disk made it, and passed for punctual."""
+
+    async def test(made: list[Node]) -> None:
+        clock, wait_for_rest = ManualClock(), Upload.wait_for_rest
+        writer = made[0].new_writer(clock=clock)
+
+        async def for_a_second() -> AsyncIterator[bytes]:
+            clock.advance(1.0)
+            yield body(100_000)
+
+        with ExitStack() as stall:
+            stall.enter_context(_stalled(made[2], monkeypatch))
+
+            async def after_the_quorum(upload: Upload, *arguments: Any) -> None:
+                clock.advance(behind_s)
+                stall.close()
+                await wait_for_rest(upload, *arguments)
+
+            monkeypatch.setattr(Upload, "wait_for_rest", after_the_quorum)
+            members = [node.address for node in made]
+            written = await writer.write(for_a_second(), blob_id=blob(1), members=members, quorum=2)
+
+        assert len(written.holders) == 3
+        assert [writer.is_slow(node.id) for node in made] == [False, False, is_slow]
 
     run(tmp_path, 3, test)
 
