@@ -30,6 +30,7 @@ KIB: Final = 1024
 MIB: Final = 1024 * KIB
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 _EVERY_S: Final = 0.02
+_LARGE_EVERY_S: Final = 0.6  # 16 MiB: so few that p99 is the slowest one
 _CONNECTIONS: Final = 4
 _BEFORE_S: Final = 10.0
 _ROUNDS: Final = 5  # one return, or one newcomer, has too few requests for a steady p99
@@ -61,11 +62,17 @@ class Foreground:
     """Clients that go on whatever the cluster does."""
 
     def __init__(
-        self, nodes: Iterable[TestNode], bucket: str, *, body_bytes: int = 4 * KIB
+        self,
+        nodes: Iterable[TestNode],
+        bucket: str,
+        *,
+        body_bytes: int = 4 * KIB,
+        every_s: float = _EVERY_S,
     ) -> None:
         self.phase = _Latencies()
         self._steal = StealTime()
         self._bucket = bucket
+        self._every_s = every_s
         self._ports = [node.s3_port for node in nodes]
         self._body = os.urandom(body_bytes)
 
@@ -92,7 +99,7 @@ class Foreground:
             phase, start = self.phase, time.perf_counter()
             await self._until_answered(client, method, path, phase)
             (phase.put if method == "PUT" else phase.get).append(time.perf_counter() - start)
-            begin = max(begin + _EVERY_S, time.perf_counter() - 1.0)
+            begin = max(begin + self._every_s, time.perf_counter() - 1.0)
             await asyncio.sleep(max(begin - time.perf_counter(), 0))
 
     async def _until_answered(
@@ -358,8 +365,13 @@ async def measure_stalled(figures: Samples, cluster: Cluster) -> None:
     """The disk of a follower takes 200 ms longer for each sync: what clients of the other nodes notice."""
     stalled, others = await _follower(cluster)
     await _make_bucket(others[0], "/benchstalled")
-    for body, body_bytes in (("4 KiB", 4 * KIB), ("300 KB", 300_000)):
-        async with Foreground(others, "/benchstalled", body_bytes=body_bytes).running() as load:
+    for body, body_bytes, every_s in (
+        ("4 KiB", 4 * KIB, _EVERY_S),
+        ("300 KB", 300_000, _EVERY_S),
+        ("16 MiB", 16 * MIB, _LARGE_EVERY_S),
+    ):
+        load = Foreground(others, "/benchstalled", body_bytes=body_bytes, every_s=every_s)
+        async with load.running():
             # The tracer stops the node at each system call and takes a core for that: so it does before, too.
             async with _syncs_delayed(stalled, microseconds=1):
                 before = await load.calm_phase()

@@ -52,6 +52,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
             *(warnings + _member_warnings(member)),
             *_digest_warnings(member.rounds.differing),
             *_damage_warnings(member.scrubs.damaged_blobs),
+            *_unreadable_warnings(member),
         ],
     }
 
@@ -72,6 +73,16 @@ def _damage_warnings(damaged_blobs: int | None) -> list[str]:
         f"{damaged_blobs} blobs are damaged or missing on all members, and what names them cannot be read: `sos scrub` "
         "lists them; a node that was removed may still have them: `sos rejoin DIR` there, start it, `sos member add`; "
         "else write those objects again from your copy"
+    ]
+
+
+def _unreadable_warnings(member: Member) -> list[str]:
+    """Such a member counts as in sync, for its copies may be sound; but it cannot stand in for another one."""
+    return [
+        f"{row['node'].partition('@')[0]} could not read {row['last_unreadable']} replicas in its last scrub: mend what "
+        "`scrub.replica.unreadable` in its log names, mostly the files' owner, then `sos scrub --now`; stop no other node meanwhile"
+        for row in member.scrubs.states([NodeId(one.node) for one in member.raft.members.members])
+        if row.get("last_unreadable")
     ]
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from sos.admin.client import ask
+from sos.cli.doctor import Finding, Severity, diagnose
 from sos.settings import Address
 from tests.integration.changing import replace
 from tests.integration.cluster import (
@@ -137,6 +138,11 @@ def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluste
     aside = path.rename(cluster.directory / key)
     path.symlink_to(path)
 
+    def doubts() -> list[Finding]:
+        status = cluster.nodes[2].status()
+        assert status is not None
+        return [finding for finding in diagnose(status) if "could not read" in finding.what]
+
     code, answer = _scrub(cluster.nodes[2], "--now")
     aside.replace(path)
 
@@ -144,7 +150,12 @@ def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluste
     assert [problem.split(":")[:2] for problem in answer["problems"]] == [
         ["n1", " 1 replicas could not be read"]
     ]
+    # The paced scrub has nobody in front of it, and the member counts as in sync: `sos doctor` said that nothing is wrong.
+    (finding,) = doubts()
+    assert finding.severity is Severity.AT_RISK
+    assert finding.what.startswith("n1 could not read 1 replicas")
     assert _scrub(cluster.nodes[2], "--now")[0] == 0
+    assert not doubts()
 
 
 def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> None:
