@@ -298,7 +298,8 @@ def _disk(row: dict[str, Any], *, own: dict[str, Any]) -> Iterator[Finding]:
     if row.get("disk_low"):
         yield Finding(
             severity=Severity.BROKEN,
-            what=f"{row['name']} is below its disk reserve: new writes are refused, deletes and reads go on",
+            what=f"{row['name']} is below its disk reserve: it refuses new writes, and so does every node if a majority is; "
+            "deletes and reads go on",
             do="delete objects or enlarge the disk; writes come back by themselves",
         )
         return
