@@ -150,7 +150,7 @@ def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluste
     assert [problem.split(":")[:2] for problem in answer["problems"]] == [
         ["n1", " 1 replicas could not be read"]
     ]
-    # The paced scrub has nobody in front of it, and the member counts as in sync: `sos doctor` said that nothing is wrong.
+    # The member counts as in sync, and nobody sees what a paced scrub met unless `sos doctor` tells.
     (finding,) = doubts()
     assert finding.severity is Severity.AT_RISK
     assert finding.what.startswith("n1 could not read 1 replicas")
