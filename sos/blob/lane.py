@@ -6,11 +6,13 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from math import inf
 from typing import Protocol
 
 from sos.blob.peer_errors import PeerUnreachable
 from sos.blob.sink import StoredBlob
 from sos.catalog.model import NodeId
+from sos.clock import Clock
 from sos.errors import Corruption, DiskFull, FatalStop, Unavailable
 
 Buffer = bytes | bytearray | memoryview
@@ -45,13 +47,16 @@ class Lane:
         node: NodeId,
         target: Callable[[], AbstractAsyncContextManager[Target]],
         on_change: Callable[[], None],
+        clock: Clock,
     ) -> None:
         self.node = node
         self.stored: StoredBlob | None = None
+        self.stored_at = inf  # by the monotonic clock
         self.error: Exception | None = None
         self.queued_bytes = 0
         self.is_committing = False
         self.was_dropped = False
+        self._clock = clock
         self._target = target
         self._opened: Target | None = None
         self._new_bytes = 0  # pushed since the last look
@@ -102,6 +107,7 @@ class Lane:
                     del piece  # its memory goes now, not when a slow client has sent the next one
                 self.is_committing = True
                 self.stored = await target.commit()
+                self.stored_at = self._clock.monotonic()
         except (Unavailable, DiskFull, Corruption, FatalStop) as error:
             self.error = self.error or error
         except BaseException as error:

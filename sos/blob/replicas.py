@@ -148,8 +148,8 @@ class BlobWriter:
 
     def _lane(self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]) -> Lane:
         if member.node == self._self_id:
-            return Lane(member.node, lambda: self._files.create(blob_id), changed)
-        return Lane(member.node, lambda: self._peers.put(member, blob_id), changed)
+            return Lane(member.node, lambda: self._files.create(blob_id), changed, self._clock)
+        return Lane(member.node, lambda: self._peers.put(member, blob_id), changed, self._clock)
 
     def _window_bytes(self) -> int:
         share_bytes = _WINDOWS_BYTES // self._laggards.uploads
@@ -167,7 +167,7 @@ class BlobWriter:
         addresses = {member.node: member for member in members}
         for lane in upload.lanes:
             if upload.holds(lane):
-                behind_s = upload.stored_at(lane) - quorum_at
+                behind_s = lane.stored_at - quorum_at
                 self._lateness.finished(lane.node, behind_s=behind_s, write_s=took_s)
             if lane.node != self._self_id and (lane.is_alive or lane.was_dropped):
                 self._peers.suspect(addresses[lane.node])

@@ -49,14 +49,10 @@ class Upload:
         self._held_s = 0.0  # time that the source waited only for members beyond the quorum
         self._size_bytes = 0
         self._crc64 = 0
-        self._stored_at: dict[Lane, float] = {}
 
     def moved(self) -> None:
         """Called by the lanes: one took a piece, or ended."""
         self._has_moved = True
-        for lane in self.lanes:
-            if lane.stored is not None:
-                self._stored_at.setdefault(lane, self._clock.monotonic())
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
@@ -143,10 +139,6 @@ class Upload:
             and stored.size_bytes == self._size_bytes
             and stored.crc64 == self._crc64.to_bytes(8, "big")
         )
-
-    def stored_at(self, lane: Lane) -> float:
-        """When ``lane``, which has stored its copy, did so, by the monotonic clock."""
-        return self._stored_at.get(lane, self._clock.monotonic())  # it may not have told yet
 
     def result(self) -> WrittenBlob:
         """What is durable now."""

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from math import inf
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from sos.catalog.answers import Result
 from sos.catalog.codec import decode_formation, has_long_report
@@ -454,6 +454,11 @@ class Member:
     def connected(self) -> tuple[str, ...]:
         """Peers with an open connection."""
         return self._transport.connected()
+
+    def scrub_states(self) -> list[dict[str, Any]]:
+        """What each member last told of its scrub, with its name."""
+        rows = self.scrubs.states([NodeId(one.node) for one in self.raft.members.members])
+        return [{"name": row["node"].partition("@")[0], **row} for row in rows]
 
     def _running(self) -> MemberList:
         here = {self.node, *self.connected()}

@@ -444,11 +444,7 @@ class CoreProcess:
 
     def scrub_states(self) -> list[dict[str, Any]]:
         """One row per member; none before the cluster is formed."""
-        member = self._member
-        if member is None:
-            return []
-        rows = member.scrubs.states([NodeId(row.node) for row in member.raft.members.members])
-        return [{"name": row["node"].partition("@")[0], **row} for row in rows]
+        return [] if self._member is None else self._member.scrub_states()
 
     def start_scrub(self) -> str | None:
         """Have every node that is connected read all its replicas; the request's id."""

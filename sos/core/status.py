@@ -79,9 +79,9 @@ def _damage_warnings(damaged_blobs: int | None) -> list[str]:
 def _unreadable_warnings(member: Member) -> list[str]:
     """Such a member counts as in sync, for its copies may be sound; but it cannot stand in for another one."""
     return [
-        f"{row['node'].partition('@')[0]} could not read {row['last_unreadable']} replicas in its last scrub: mend what "
+        f"{row['name']} could not read {row['last_unreadable']} replicas in its last scrub: mend what "
         "`scrub.replica.unreadable` in its log names, mostly the files' owner, then `sos scrub --now`; stop no other node meanwhile"
-        for row in member.scrubs.states([NodeId(one.node) for one in member.raft.members.members])
+        for row in member.scrub_states()
         if row.get("last_unreadable")
     ]
 

@@ -142,7 +142,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
         watch = laggards.Laggards(clock, room_bytes=16 * MIB)
         upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
-            upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved))
+            upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved, clock))
         slow, piece = upload.lanes[1], Piece(bytes(MIB), 0)
 
         async def one_second(*, pushed: int, taken: int) -> None:

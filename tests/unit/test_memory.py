@@ -12,6 +12,7 @@ from sos.blob.lane import Lane, Piece
 from sos.blob.room import UploadRoom
 from sos.blob.sink import StoredBlob
 from sos.catalog.model import NodeId
+from sos.clock import ManualClock
 from sos.errors import QueueFull
 from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.memory_sizes import gateways_for, memory_bytes, sizes_for
@@ -81,7 +82,7 @@ def test_a_stalled_upload_holds_nothing_that_was_written() -> None:
             raise AssertionError("the body has not ended")
 
     async def run() -> int:
-        lane = Lane(NodeId("n1@a"), Target, lambda: None)
+        lane = Lane(NodeId("n1@a"), Target, lambda: None, ManualClock())
         lane.push(Piece(aligned_buffer(MIB), 0))
         for _ in range(5):
             await asyncio.sleep(0)
