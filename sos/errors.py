@@ -13,7 +13,12 @@ EXIT_REMOVED: Final = (
     77  # EX_NOPERM: a committed member list removed this node: starting it again is of no use
 )
 EXIT_BUG: Final = 70  # EX_SOFTWARE: an invariant of ours is broken; stopping keeps replicas equal
-SHORTAGE_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+# Each with what there is too little of.
+SHORTAGE_ERRNOS: Final = {
+    errno.EMFILE: "file descriptors",
+    errno.ENFILE: "file descriptors",
+    errno.ENOMEM: "memory",
+}
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"

@@ -34,6 +34,10 @@ class Quarantine:
 
     def take(self, blob_id: BlobId) -> None:
         """Move the file of ``blob_id`` here. Raises: FileNotFoundError, OSError, FatalStop."""
+        if not self._disk.exists(self._directory):  # an operator has saved it, or made room
+            with suppress(FileExistsError):
+                self._disk.mkdir(self._directory)
+            self._disk.fsync_directory(self._blobs)
         free = next(path for path in self._paths(blob_id) if not self._disk.exists(path))
         self._disk.rename(blob_path(self._blobs, blob_id), free)
         self._disk.fsync_directory(self._directory)
@@ -48,7 +52,8 @@ class Quarantine:
     def copies(self) -> list[BadCopy]:
         """All that is here; of one blob the last comes first, for removal in this order leaves no gap."""
         found = []
-        for name in reversed(self._disk.listing(self._directory)):
+        names = self._disk.listing(self._directory) if self._disk.exists(self._directory) else []
+        for name in reversed(names):
             blob = blob_id_of_name(name.rpartition(".")[2])
             if blob is not None:
                 found.append(BadCopy(blob, name))

@@ -21,7 +21,7 @@ from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
 from sos.checksum import combine_crc64nvme
 from sos.disk import Disk, File, SystemFile
-from sos.errors import Corruption, Unavailable
+from sos.errors import SHORTAGE_ERRNOS, Corruption, Unavailable
 from sos.limits import BLOCK_BYTES, KIB
 
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(
@@ -30,11 +30,6 @@ WHOLE_FILE_BYTES_MAX: Final = file_bytes(
 _TAIL_BYTES: Final = 8 * KIB  # read first: table and footer of up to 1 GiB
 # The disk cannot read it, or the file system found its own notes about the file damaged.
 _DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
-_SHORTAGE: Final = {
-    errno.EMFILE: "file descriptors",
-    errno.ENFILE: "file descriptors",
-    errno.ENOMEM: "memory",
-}
 
 
 class Unreadable(Unavailable):
@@ -223,6 +218,6 @@ def read_error(error: OSError, blob_id: BlobId) -> Exception:
     told = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
     if error.errno in _DAMAGE:
         return Corruption(told)
-    if error.errno in _SHORTAGE:
-        return Unavailable(f"out of {_SHORTAGE[error.errno]}")
+    if error.errno in SHORTAGE_ERRNOS:
+        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
     return Unreadable(told)

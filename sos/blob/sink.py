@@ -18,7 +18,7 @@ from sos.blob.threads import DiskThreads
 from sos.blob.turns import Pace
 from sos.catalog.model import BlobId
 from sos.disk import Disk, File
-from sos.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable
+from sos.errors import EXIT_DISK, SHORTAGE_ERRNOS, DiskFull, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import BLOCK_BYTES, MIB
 
@@ -27,7 +27,6 @@ QUEUED_BYTES_MAX: Final = 4 * MIB  # beyond that ``write`` waits for the disk
 # Held by all bodies: from here on each writes what it has. Else many would hold less than FLUSH_BYTES each, and wait for
 # memory: on the smallest machine from 16 MiB on (``room.py``).
 _SCARCE_BYTES: Final = 8 * MIB
-_OUT_OF_DESCRIPTORS: Final = (errno.EMFILE, errno.ENFILE)
 _READ_AGAIN_SHARE: Final = (
     32  # a block that is here costs that part of the turns of one that is copied
 )
@@ -327,15 +326,15 @@ class BlobSink:
 
 def _begun_error(error: OSError, path: str) -> Exception:
     """What an error means for a file on which nobody relies."""
-    if error.errno in _OUT_OF_DESCRIPTORS:
-        return Unavailable("out of file descriptors")
+    if error.errno in SHORTAGE_ERRNOS:
+        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
     return DamagedCopy(f"{path} cannot be read: {error.strerror}")
 
 
 def write_error(error: OSError, path: str) -> Exception:
-    """What an OSError on the write path means: no space and no descriptors pass, anything else ends the process."""
+    """What an OSError on the write path means: no space, no descriptors and no memory pass, anything else ends the process."""
     if isinstance(error, DiskFull):
         return error
-    if error.errno in _OUT_OF_DESCRIPTORS:
-        return Unavailable("out of file descriptors")
+    if error.errno in SHORTAGE_ERRNOS:
+        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
     return FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK)

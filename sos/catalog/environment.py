@@ -175,6 +175,14 @@ def used_bytes(environment: Environment) -> int:
     return pages * page_bytes
 
 
+def live_bytes(environment: Environment) -> int:
+    """The pages that hold rows: about what a compacted copy takes."""
+    stat = environment.stat()
+    pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+    page_bytes: int = stat["psize"]
+    return pages * page_bytes
+
+
 def check_length(environment: Environment, file: Path) -> None:
     """Raises: Corruption if the file ends before its last page, where reading would be SIGBUS."""
     needed = used_bytes(environment)

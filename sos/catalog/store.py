@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.catalog import records
 from sos.catalog.answers import CopyPoint, MemberList
@@ -21,6 +21,7 @@ from sos.catalog.environment import (
     check_length,
     copy_environment,
     generation_directory,
+    live_bytes,
     make_generation,
     meaning_of,
     open_copy,
@@ -28,6 +29,7 @@ from sos.catalog.environment import (
     read_pointer,
     remove_generations,
     sync_path,
+    used_bytes,
     write_pointer,
 )
 from sos.catalog.model import FormationRecord
@@ -42,6 +44,14 @@ from sos.packing import PackingError
 _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
+_COMPACTED_FILE: Final = "compacted.mdb"
+
+
+class Space(NamedTuple):
+    """Of the catalog's file: pages that hold rows, and those that later rows will use again."""
+
+    live_bytes: int
+    free_bytes: int
 
 
 class CatalogStore:
@@ -105,7 +115,7 @@ class CatalogStore:
         path = Path(directory)
         generation = read_pointer(path)
         remove_generations(path, lambda other: other != generation)
-        for copy in path.glob(f"{INCOMING}/*"):
+        for copy in (*path.glob(f"{INCOMING}/*"), path / _COMPACTED_FILE):
             copy.unlink(missing_ok=True)
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)
@@ -213,6 +223,11 @@ class CatalogStore:
         with self.view() as view:
             return view.member_list()
 
+    def space(self) -> Space:
+        """As of the last commit."""
+        live = live_bytes(self._environment)
+        return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
+
     def clear_stale_readers(self) -> int:
         """Free the slots of readers whose process died: they pin old pages until the disk is full."""
         return self._environment.reader_check()
@@ -242,6 +257,11 @@ class CatalogStore:
         return generation_directory(self._directory, self._generation)
 
     # --- snapshots --------------------------------------------------------------------------------
+    @property
+    def compacted_file(self) -> Path:
+        """The place for a copy that is to replace this very catalog; ``open`` removes what a crash left there."""
+        return self._directory / _COMPACTED_FILE
+
     def copy_snapshot(self, file: str | Path) -> CopyPoint:
         """A consistent, compacted copy in a new durable file. Long: run it in a thread, next to ``apply``.
 

@@ -298,9 +298,10 @@ def _disk(row: dict[str, Any], *, own: dict[str, Any]) -> Iterator[Finding]:
     if row.get("disk_low"):
         yield Finding(
             severity=Severity.BROKEN,
-            what=f"{row['name']} is below its disk reserve: it refuses new writes, and so does every node if a majority is; "
+            what=f"{row['name']} is below its disk reserve: it refuses new writes, and so does every node unless a majority has room; "
             "deletes and reads go on",
-            do="delete objects or enlarge the disk; writes come back by themselves",
+            do="delete objects or enlarge the disk; writes come back by themselves (while many objects up to 16 KiB stay, "
+            'deleting some makes room only for such: docs/operations.md, "Disks")',
         )
         return
     is_own = own["node"].partition("@")[0] == row["name"]

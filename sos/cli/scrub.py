@@ -141,7 +141,7 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     count = max((row.get("damaged_blobs", 0) for row in rows), default=0)
     if count:
         problems.append(
-            f"{count} blobs are damaged on all members; write these objects again, or delete them: "
+            f"{count} blobs are damaged on all members; unless a GET still answers, write these objects again, or delete them: "
             + (", ".join(objects) or "not known yet")
         )
     return problems

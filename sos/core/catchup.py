@@ -29,6 +29,10 @@ _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 # The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
 _RATE_S: Final = 30.0
 _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
+_LONG_JOB_S: Final = (
+    30.0  # from then on it leaves its turn to others: it may take days, and yields to clients
+)
+_LOOKS: Final = 32  # that are remembered: more than those of ``_IN_SYNC_OWED_S``
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +47,7 @@ class MemberView:
     doubt: int  # other than at the last comparison: that one no longer counts
     blobs_owed: int
     bytes_owed: int
+    owed_from_index: int = 0  # of the log: no upload of what it owes began before that was applied
     owes_only_lost: bool = False  # blobs that no member has a good copy of: nothing to wait for
     is_disk_low: bool = False
     since_index: int | None = None  # of the log: since when it is a member; None: not applied yet
@@ -67,6 +72,19 @@ class _Care:
     progress: dict[str, Any] = field(default_factory=dict)
     # When how many bytes were done; the first is the last one before ``_RATE_S`` began.
     marks: deque[tuple[float, int]] = field(default_factory=deque)
+    # When the log was committed how far.
+    looks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=_LOOKS))
+
+    def note_owed(self, member: MemberView, now: float, commit_index: int) -> None:
+        """Under steady writes a member that is a little late always owes some blob, and none for long."""
+        self.looks.append((now, commit_index))
+        if member.blobs_owed == 0 or member.owes_only_lost:
+            self.owed_since = None
+        elif self.owed_since is None:
+            self.owed_since = now
+        else:
+            before_uploads = [at for at, index in self.looks if index < member.owed_from_index]
+            self.owed_since = max([self.owed_since, *before_uploads])
 
     def note(self, progress: dict[str, Any], now: float) -> None:
         self.progress = progress
@@ -107,7 +125,7 @@ class CatchUp:
         if job_id is not None:
             self._cancel_job(job_id)
 
-    def update(self, members: Sequence[MemberView]) -> None:
+    def update(self, members: Sequence[MemberView], *, commit_index: int) -> None:
         """Start the jobs that are due."""
         now = self._clock.monotonic()
         connected = {member.node for member in members if member.is_connected}
@@ -128,10 +146,7 @@ class CatchUp:
                 # It talks to a process that may have ended without a word, and would wait for its answer until a deadline.
                 care.job_doubt = member.doubt
                 self._cancel_job(care.job_id)
-            if member.blobs_owed == 0 or member.owes_only_lost:
-                care.owed_since = None
-            elif care.owed_since is None:
-                care.owed_since = now
+            care.note_owed(member, now, commit_index)
             if self._is_due(member, care, now):
                 self._start(member, care, now)
 
@@ -140,7 +155,10 @@ class CatchUp:
             return False
         if not member.is_caught_up or not member.has_gateway:
             return False
-        running = sum(other.job_id is not None for other in self._care.values())
+        running = sum(
+            other.job_id is not None and now - other.started < _LONG_JOB_S
+            for other in self._care.values()
+        )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
         rests = member.is_disk_low and now - care.started < _LOW_RETRY_S
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
@@ -159,6 +177,7 @@ class CatchUp:
             failed = values.get("failed", 0) if is_done else 0
             if failed:
                 care.owed_since = float("-inf")  # no write that is still under way
+                care.looks.clear()
             if is_done and not failed:
                 log.info("core.resync.done", member=member.node, full=is_full, **values)
                 care.pause_s = _RETRY_S

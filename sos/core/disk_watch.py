@@ -29,6 +29,18 @@ class DiskWatch:
         was_low, self.is_low = self.is_low, self.room_bytes() < self._reserve_bytes * factor
         return was_low != self.is_low
 
+    def is_relieved_by(self, more_bytes: int) -> bool:
+        """Whether so much more would end ``is_low``, and is worth the while."""
+        is_enough = self.free_bytes + more_bytes >= self._reserve_bytes * _RELEASE_FACTOR
+        return is_enough and self._is_much(more_bytes)
+
+    def takes_rows(self, *, free_bytes: int, catalog_free_bytes: int) -> bool:
+        """Whether a low disk still takes what needs no blob: the catalog has free pages, and the journal some room."""
+        return self._is_much(catalog_free_bytes) and free_bytes >= self._reserve_bytes // 2
+
+    def _is_much(self, size_bytes: int) -> bool:
+        return size_bytes >= self._reserve_bytes * (_RELEASE_FACTOR - 1)
+
     @property
     def is_full(self) -> bool:
         """Not even the reserve is left: this node takes no log entries, and must not lead."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +21,7 @@ from sos.core.barriers import Barriers
 from sos.core.catchup import CatchUp
 from sos.core.change_requests import ChangeRequests
 from sos.core.changes import Changes
+from sos.core.compaction import Compaction
 from sos.core.contacts import Contacts
 from sos.core.disk_watch import DiskWatch
 from sos.core.driver import MemberDriver
@@ -189,6 +191,12 @@ class Member:
             cancel_job=self.jobs.cancel,
         )
         self.snapshots.installed = self._on_installed
+        self.compaction = Compaction(
+            store=store,
+            disk=self.disk,
+            clock=clock,
+            on_swapped=partial(self._on_installed, keep_old_s=0.0),
+        )
         self.log_holds = LogHolds(raft=self.raft, store=store, clock=clock)
         self.raft.on_need_snapshot = lambda peer, index: self.snapshots.need(NodeId(peer), index)
         self.raft.may_elect = self.contacts.may_elect
@@ -526,9 +534,9 @@ class Member:
         """What a newcomer must apply: a command of this level is in the catalog, or on its way there."""
         return max(self.applied_level(), self.proposer.level)
 
-    def _on_installed(self) -> None:
+    def _on_installed(self, keep_old_s: float = _OLD_GENERATION_S) -> None:
         self.push_state()
-        self._loop.call_later(_OLD_GENERATION_S, self._remove_old_generations)
+        self._loop.call_later(keep_old_s, self._remove_old_generations)
 
     def _remove_old_generations(self) -> None:
         """In a thread: unlinking a large file takes longer than an election timeout."""
@@ -540,6 +548,7 @@ class Member:
         """Tell the gateways, if anything changed."""
         members = self.raft.members
         leader = self.raft.leader
+        is_low = self._lacks_room(catalog_free_bytes=0)
         state = NodeState(
             node=self.node,
             cluster_id=self.record.cluster_id,
@@ -550,7 +559,8 @@ class Member:
             is_leader=self.raft.is_leader,
             members=member_states(members, own=self.node, connected=self._transport.connected()),
             write_quorum=members.blob_quorum,
-            is_disk_low=self._is_disk_low(),
+            is_disk_low=is_low,
+            takes_rows=is_low and not self._lacks_room(self.store.space().free_bytes),
             others=self.contacts.others(self.driver.learners),
             is_removed=self._is_ending,
             is_disk_full=self.disk.is_full,
@@ -561,15 +571,24 @@ class Member:
 
     def _has_apply_room(self) -> bool:
         """The catalog's disk can take the next entries, also if a foreign process fills it meanwhile."""
+        if self.compaction.is_running:
+            return False
         needed = self.disk.floor_bytes // 4
         return self.disk.room_bytes() >= needed and self.store.keep_room(needed)
 
-    def _is_disk_low(self) -> bool:
-        """New writes are refused: this disk is low, or so many others are that no majority has room."""
-        if self.disk.is_low:
+    def _lacks_room(self, catalog_free_bytes: int) -> bool:
+        """New writes are refused: this disk is low, or so many others are that no majority has room.
+
+        ``catalog_free_bytes``: pages that the write can use. The others deleted the same rows.
+        """
+        takes = partial(self.disk.takes_rows, catalog_free_bytes=catalog_free_bytes)
+        if self.disk.is_low and not takes(free_bytes=self.disk.free_bytes):
             return True
         reports = [self.peers.report(NodeId(m.node)) for m in self.raft.members.members]
-        low = sum(report is not None and report.is_disk_low for report in reports)
+        low = sum(
+            one is not None and one.is_disk_low and not takes(free_bytes=one.free_bytes)
+            for one in reports
+        )
         return len(reports) - low < self.raft.members.majority
 
     def follow_list(self) -> None:

@@ -266,6 +266,7 @@ class CoreProcess:
         if member is not None:
             await member.drain(_HAND_OVER_S)
             member.quiesce()
+            await member.compaction.wait()
         await admin.close()
         await self._link.close()
         await self._transport.close()

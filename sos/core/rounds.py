@@ -88,7 +88,10 @@ class Rounds:
             views = table.member_views(node)  # again: the driver may have taken learners in
             self._mind_own_disk(disk, views)
             leaving = {row.node for row in node.raft.members.members if row.leaving}
-            node.catch_up.update([view for view in views if view.node not in leaving])
+            node.catch_up.update(
+                [view for view in views if view.node not in leaving],
+                commit_index=node.raft.commit_index,
+            )
             node.expiry.update()
             self._look_for_risk(views)
             frame = messages.encode_table(
@@ -166,6 +169,7 @@ class Rounds:
                 free_bytes=node.disk.free_bytes,
             )
             node.push_state()
+        node.compaction.update()
         node.log_holds.update(node.peers.applied)
         node.raft.compact(node.store.durable_index)
         node.store.clear_stale_readers()

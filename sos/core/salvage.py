@@ -112,6 +112,13 @@ def examine(
 
     Raises: StartRefused if that is nothing to go on with.
     """
+    if marks := directory.rotten_marks():  # only a person knows whose that part is
+        mark = marks[0]
+        raise StartRefused(
+            f"{mark} is damaged. If the directory it lies in was always this node's: "
+            f"`echo {directory.identity.incarnation} > {mark}`; else remove that file; then repeat this",
+            exit_code=EXIT_DAMAGE,
+        )
     wiped = directory.wiped_parts()
     if "blobs" in wiped:
         raise StartRefused(

@@ -42,6 +42,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "disk": {
             "free_bytes": member.disk.free_bytes,
             "total_bytes": member.disk.total_bytes,
+            "catalog_free_bytes": member.store.space().free_bytes,
             "low": member.disk.is_low,
             "full": member.disk.is_full,
             "last_sync_ms": member.sync_times.last_s * 1000,

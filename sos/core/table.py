@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from sos.catalog.keys import first_index_of
 from sos.catalog.model import NodeId
 from sos.core.catchup import MemberView
 from sos.core.leaving import owes_only_lost
@@ -34,6 +35,7 @@ def member_views(member: Member) -> list[MemberView]:
             copies = view.member_copies(node)
             applied = -1 if report is None else report.applied_index
             owed = 0 if copies is None else copies.blobs_owed
+            oldest = view.owed(node, limit=1) if owed else []
             views.append(
                 MemberView(
                     node=node,
@@ -44,6 +46,7 @@ def member_views(member: Member) -> list[MemberView]:
                     doubt=-1 if report is None else report.doubt,
                     blobs_owed=owed,
                     bytes_owed=0 if copies is None else copies.bytes_owed,
+                    owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
                     owes_only_lost=owes_only_lost(
                         view,
                         node,

@@ -110,6 +110,7 @@ class NodeState:
     ] = ()  # no members, but blobs may be fetched from or brought to them
     is_removed: bool = False  # the node was removed from the cluster, and ends
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
+    takes_rows: bool = False  # although the disk is low: they fit into free pages of the catalog
 
 
 @value()
@@ -230,6 +231,7 @@ def encode_state(state: NodeState) -> bytes:
         [_member_fields(member) for member in state.others],
         state.is_removed,
         state.is_disk_full,
+        state.takes_rows,
     )
 
 
@@ -237,7 +239,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
     """The state in the fields after the kind. Raises: ProtocolError."""
     try:
         node, cluster, formed, generation, applied, leader, leads, *rest = fields
-        members, quorum, low, others, removed, full = rest
+        members, quorum, low, others, removed, full, takes_rows = rest
         return NodeState(
             node=NodeId(node),
             cluster_id=cluster,
@@ -252,9 +254,10 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             others=tuple(_member_from(row) for row in others),
             is_removed=removed,
             is_disk_full=full,
+            takes_rows=takes_rows,
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("a state frame has thirteen fields") from error
+        raise ProtocolError("a state frame has fourteen fields") from error
 
 
 def _member_fields(member: MemberState) -> list[object]:

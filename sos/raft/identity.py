@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 from dataclasses import dataclass, replace
+from operator import ne
 from typing import Final
 
 from sos import failpoints
@@ -245,6 +246,15 @@ class DataDirectory:
         """The parts that are missing or of another incarnation. Any: this incarnation must never vote again."""
         expected = self._mark()
         return tuple(name for name in PARTS if self._read_mark(name) != expected)
+
+    def rotten_marks(self) -> list[str]:
+        """Paths of marks that are there and name no other incarnation: none at all, or this one but for one digit."""
+        own, found = self._mark(), []
+        for name in self.wiped_parts():
+            mark = self._read_mark(name)
+            if mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1):
+                found.append(os.path.join(self.part(name), MARK_NAME))
+        return found
 
     def finish_renewal(self) -> None:
         """Go on with a ``renew`` that was cut short, if there is one. Raises: StartRefused (no space), FatalStop."""

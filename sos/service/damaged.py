@@ -69,6 +69,10 @@ class Damaged:
                     log.error("scrub.object.damaged", bucket=bucket.name, key=key)
                     found.append(f"{bucket.name}/{key}")
                 await asyncio.sleep(0)  # requests go first
+        for upload in sorted(uploads):
+            if (name := self._access.peek(partial(_unfinished, upload))) is not None:
+                log.error("scrub.upload.damaged", upload=name)
+                found.append(name)
         self._objects, self._named = found, wanted
 
     async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
@@ -86,6 +90,15 @@ def _objects(
     bucket_id: int, wanted: frozenset[BlobId | UploadId], after: str, view: View
 ) -> tuple[list[str], str | None]:
     return view.objects_of(bucket_id, wanted, after, _PAGE)
+
+
+def _unfinished(upload: UploadId, view: View) -> str | None:
+    """What a person needs to abort it; None: it is an object by now."""
+    record = view.upload(upload)
+    if record is None:
+        return None
+    bucket = next((one.name for one in view.buckets() if one.bucket_id == record.bucket_id), None)
+    return None if bucket is None else f"{bucket}/{record.key} (unfinished upload {upload.hex()})"
 
 
 def _uploads(

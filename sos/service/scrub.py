@@ -88,13 +88,13 @@ class Scrub:
         self._memory = memory
         self._start_s = start_s
         self._repair_s_max = repair_s_max
-        self._position, self._last_pass_ms = memory.load()  # of the paced pass
+        self._position, self._last_pass_ms, unreadable = memory.load()  # of the paced pass
         self._running = "resting"
         self._now: Position | None = None  # of a pass that was asked for, while it runs
         self._is_free = asyncio.Event()
         self._is_free.set()
         self._rate_from = (0.0, 0)
-        self._last = Position()  # of the pass that ended last here
+        self._last = Position(unreadable=unreadable)  # of the pass that ended last here
         self._last_bytes_s: int | None = None
         self._found = 0
         self._repaired = 0
@@ -155,7 +155,8 @@ class Scrub:
             "last_bytes": self._last.bytes_done,
             "last_bytes_s": self._last_bytes_s,
             "last_found": self._last.found,
-            "last_unreadable": self._last.unreadable,
+            # A paced pass may take days.
+            "last_unreadable": max(self._last.unreadable, self._position.unreadable),
             "blobs_done": position.blobs_done,
             "bytes_done": position.bytes_done,
             "bytes_total": total,
@@ -433,7 +434,7 @@ class Scrub:
 
     def _save(self) -> None:
         self._saved_at = self._clock.monotonic()
-        self._memory.save(self._position, self._last_pass_ms)
+        self._memory.save(self._position, self._last_pass_ms, self._last.unreadable)
 
 
 def _expected(record: BlobRecord) -> Expected:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,6 +27,14 @@ class Position:
     unreadable: int = 0  # replicas that are there, and of whose bytes nothing is known
 
 
+class Remembered(NamedTuple):
+    """The paced pass; and of the last whole one its end in ms, and how many replicas it could not read."""
+
+    position: Position
+    last_pass_ms: int | None = None
+    last_unreadable: int = 0
+
+
 class ScrubMemory:
     """Where the paced pass was, over restarts: a hint beside the blobs, written in place and never synced."""
 
@@ -35,14 +43,14 @@ class ScrubMemory:
         self._path = path
         self._node = node
 
-    def load(self) -> tuple[Position, int | None]:
-        """Position and the end of the last pass in ms; a fresh start for a file that is torn, absent or newer."""
+    def load(self) -> Remembered:
+        """A fresh start for a file that is torn, absent or newer."""
         try:
             document = json.loads(self._path.read_text())
             if document.get("version", _VERSION) > _VERSION:
-                return Position(), None
+                return Remembered(Position())
             if document["node"] != self._node:
-                return Position(), None
+                return Remembered(Position())
             last = document["last_pass_ms"]
             position = Position(
                 is_in_catalog=bool(document["is_in_catalog"]),
@@ -52,11 +60,12 @@ class ScrubMemory:
                 found=int(document["found"]),
                 unreadable=int(document.get("unreadable", 0)),
             )
-            return position, None if last is None else int(last)
+            unreadable = int(document.get("last_unreadable", 0))
+            return Remembered(position, None if last is None else int(last), unreadable)
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
-            return Position(), None
+            return Remembered(Position())
 
-    def save(self, position: Position, last_pass_ms: int | None) -> None:
+    def save(self, position: Position, last_pass_ms: int | None, last_unreadable: int = 0) -> None:
         document = {
             "node": self._node,
             "version": _VERSION,
@@ -67,6 +76,7 @@ class ScrubMemory:
             "found": position.found,
             "unreadable": position.unreadable,
             "last_pass_ms": last_pass_ms,
+            "last_unreadable": last_unreadable,
         }
         with suppress(OSError):  # a full disk: the pass begins again after a restart
             self._path.write_text(json.dumps(document))

@@ -52,9 +52,10 @@ class BodyStore:
         self._reader = reader
         self._ids = ids
 
-    def check_room(self) -> None:
-        """Raises: StorageFull."""
-        if self._access.link.state.is_disk_low:
+    def check_room(self, *, for_blob: bool = False) -> None:
+        """For new rows of the catalog, or for a file, too. Raises: StorageFull."""
+        state = self._access.link.state
+        if state.is_disk_low and (for_blob or not state.takes_rows):
             raise StorageFull("the disk is nearly full")
 
     async def store(self, body: UploadBody, propose: Propose) -> Result:
@@ -87,6 +88,7 @@ class BodyStore:
     async def _store_blob(
         self, propose: Propose, blob: BlobId, body: UploadBody, chunks: AsyncIterator[Buffer]
     ) -> Result:
+        self.check_room(for_blob=True)
         written = await self._write_blob(blob, chunks)
         digests = body.digests()
         for _ in range(_HOLDER_ATTEMPTS_MAX):

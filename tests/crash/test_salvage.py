@@ -34,7 +34,7 @@ from sos.raft import quarantine
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import NO_OP
 from sos.raft.epochs import count_of
-from sos.raft.identity import DataDirectory, read_identity
+from sos.raft.identity import MARK_NAME, PARTS, DataDirectory, read_identity
 from sos.raft.journal import open_journal
 from sos.raft.quarantine import Note
 from sos.raft.snapshot import SnapshotPoint, check_attached
@@ -380,6 +380,29 @@ def test_a_sector_that_cannot_be_read_tells_nothing(
 
     monkeypatch.setattr("sos.disk.SystemFile.pread", read)
     assert listed_members(SystemDisk(), str(tmp_path), ManualClock()) is None
+
+
+@pytest.mark.parametrize("part", PARTS)
+@pytest.mark.parametrize(
+    "rot",
+    [lambda mark: bytes(len(mark)), lambda mark: (b"1" if mark[:1] == b"0" else b"0") + mark[1:]],
+)
+def test_a_rotten_mark_costs_no_part(
+    tmp_path: Path, part: str, rot: Callable[[bytes], bytes]
+) -> None:
+    """The only member was "no survivor" for one bit: the refusal now has the command that mends it."""
+    _member(tmp_path, first=3)
+    mark = tmp_path / part / MARK_NAME
+    sound = mark.read_bytes()
+    mark.write_bytes(rot(sound))
+
+    with pytest.raises(StartRefused) as refused:
+        _recover(tmp_path)
+
+    assert f"`echo {sound.decode().strip()} > {mark}`" in str(refused.value)
+    mark.write_bytes(sound)
+    assert _recover(tmp_path).last_index == LAST
+    _check_starts(tmp_path, APPLIED)
 
 
 def test_without_log_and_catalog_it_is_no_survivor(tmp_path: Path) -> None:

@@ -125,6 +125,34 @@ def test_writes_end_at_the_reserve_and_come_back_with_the_space(cluster: Cluster
     _make_room(cluster, [key for key in stored if key != "back-n1"])
 
 
+def test_a_disk_that_small_objects_filled_takes_large_ones_after_their_deletion(
+    tmp_path: Path,
+) -> None:
+    """Scenario 38: their bodies lie in the catalog's file, which never shrinks by itself."""
+    alone = Cluster(tmp_path, count=1, environment=_ENVIRONMENT)
+    (node,) = alone.nodes
+    node.data.mkdir()
+    with tmpfs.small_disk(node.data, 20 * MIB), alone:
+        alone.start()
+        processes = _pids(alone)
+        make_bucket(node)
+        stored: dict[str, bytes] = {}
+
+        def is_filled() -> bool:
+            """The first refusals come for a journal that is not cut back to its eighth of the disk yet."""
+            assert _fill(node, content("inline", 16 * KIB), stored).status == 503
+            (catalog,) = node.data.glob("catalog/*/data.mdb")
+            return catalog.stat().st_size > 14 * MIB
+
+        until(is_filled, "the catalog has the disk", 60.0)
+        for key in list(stored)[1:]:
+            delete_ok(node, key)
+            del stored[key]
+
+        check_all(alone, stored | _back_within([node], "back"))
+        assert _pids(alone) == processes, "nothing was restarted"
+
+
 @pytest.mark.parametrize("who", ["follower", "leader", "all"])
 def test_a_disk_without_a_free_byte_stops_nobody(cluster: Cluster, who: str) -> None:
     """Scenarios 37, 38: no SIGBUS, nothing acknowledged is lost, the others go on; with space all is well again."""

@@ -14,6 +14,7 @@ import pytest
 
 from sos.blob.layout import blob_path
 from sos.catalog.environment import DATA_FILE
+from sos.catalog.model import StoredHeaders
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
 from sos.core import start
@@ -21,9 +22,10 @@ from sos.errors import EXIT_DAMAGE, Corruption, StartRefused
 from sos.limits import MIB
 from sos.raft.identity import DataDirectory
 from sos.raft.vote import VOTE_NAME
-from tests.crash.calls import PATHS, Run, _read
+from sos.service.requests import CreateUploadRequest
+from tests.crash.calls import PATHS, Run, _read, _target
 from tests.faults.simdisk import SimDisk
-from tests.sim.nodes.clients import BUCKET, body_of, etag_of
+from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
@@ -111,6 +113,28 @@ def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
     run.machine.loops()[0].call_soon(scrubs.start_now)
     run.until(lambda: bool(scrubs.own().get("damaged_objects")))
     assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
+
+
+def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
+    """Scenario 49: no object has it yet, and it stays listed until somebody aborts that upload."""
+    target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)
+    request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
+    upload = run.ask(lambda cases: cases.uploads.create(request)).upload
+    found = run.ask(lambda cases: cases.uploads.find(target, upload))
+    run.ask(lambda cases: cases.uploads.put_part(target, found, 1, body, is_checksum_sent=False))
+    run.until(run.cluster.is_whole)
+    assert run.machine.store is not None
+    assert run.machine.member is not None
+    with run.machine.store.view() as view:
+        (row,) = view.blobs()
+    for machine in run.cluster.machines.values():
+        machine.disk.flip_bit(blob_path(machine.blobs, row.blob), 0)
+
+    scrubs = run.machine.member.scrubs
+    run.machine.loops()[0].call_soon(scrubs.start_now)
+
+    run.until(lambda: bool(scrubs.own().get("damaged_objects")))
+    assert scrubs.own()["damaged_objects"] == [f"{BUCKET}/parts (unfinished upload {upload.hex()})"]
 
 
 # --- short writes -------------------------------------------------------------------------------------

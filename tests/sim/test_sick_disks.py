@@ -11,6 +11,7 @@ import pytest
 from sos.blob.layout import PINS
 from sos.catalog import upload_writer
 from sos.catalog.model import Stored, StoredHeaders
+from sos.core.table import member_views
 from sos.errors import StorageFull, Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB
@@ -20,6 +21,7 @@ from tests.sim.nodes.clients import Body, body_of
 from tests.sim.nodes.machine import SYNC_S, Machine
 
 _BLOB_BYTES: Final = 20_000
+_INLINE_BYTES: Final = 16_000
 _LOW_BYTES: Final = 512 * KIB
 _STALLED_S: Final = (0.2, 0.2)
 
@@ -52,6 +54,22 @@ def test_a_stalled_follower_costs_the_others_nothing(run: Run) -> None:
     assert max(took_s[10:]) <= 1.5 * calm_s
     stalled.sync_range_s = SYNC_S
     run.check_everywhere()
+
+
+def test_a_member_that_is_late_with_every_copy_is_in_sync(run: Run) -> None:
+    """Design 5: under steady writes it always owes some blobs, and none for long; `sos member add` waits for that."""
+    leader, late, _ = run.roles()
+    run.asked, late.sync_range_s = leader, (0.02, 0.02)
+    assert leader.member is not None
+    world, seen = run.cluster.world, []
+
+    end = world.now + 8.0
+    while world.now < end:
+        _put_s(run, f"steady-{world.now}")
+        (view,) = (one for one in member_views(leader.member) if one.node == late.node_id)
+        seen.append((view.blobs_owed > 0, leader.member.catch_up.is_in_sync(view)))
+
+    assert set(seen[10:]) == {(True, True)}
 
 
 def test_a_stalled_leader_hands_over(run: Run) -> None:
@@ -120,6 +138,48 @@ def test_below_the_reserve_only_new_writes_are_refused(
     for run.asked in machines:
         _put_s(run, f"after-{run.asked.name}")
     assert [machine.life for machine in machines] == lives
+
+
+def _low_after_deletes(run: Run, free_bytes: dict[str, int], *, kept: int) -> None:
+    """Small objects took every disk below its reserve; a MiB of them is deleted, and ``kept`` stay."""
+    run.roles()
+    for number in range(kept + 64):
+        run.put(f"small-{number}", _INLINE_BYTES)
+    free_bytes |= dict.fromkeys(run.cluster.machines, 768 * KIB)
+    run.cluster.world.run_for(2.0)
+    assert isinstance(run.put("refused", 100), StorageFull)
+    for number in range(64):
+        run.delete(f"small-{number}")
+    run.cluster.world.run_for(5.0)
+
+
+def test_small_objects_take_the_place_of_deleted_ones(run: Run, free_bytes: dict[str, int]) -> None:
+    """Scenario 38: their pages are free within the catalog's file, which does not shrink; no blob fits there."""
+    _low_after_deletes(run, free_bytes, kept=64)
+    machines = list(run.cluster.machines.values())
+
+    for run.asked in machines:
+        assert isinstance(run.put("small", 100), Stored)
+        assert isinstance(run.put("blob", _BLOB_BYTES), StorageFull)
+    # The journal has no place in those pages.
+    free_bytes |= {machine.name: 400 * KIB for machine in machines[:2]}
+    run.cluster.world.run_for(2.0)
+    for run.asked in machines:
+        assert isinstance(run.put("refused", 100), StorageFull)
+    assert not run.cluster.world.counts["core.catalog.compacted"]
+
+
+def test_a_catalog_that_is_mostly_free_is_written_anew_once(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """P1: nothing is lost by it, also if the power fails next."""
+    _low_after_deletes(run, free_bytes, kept=2)
+
+    assert run.cluster.world.counts["core.catalog.compacted"] == 3
+    free_bytes.clear()
+    for machine in run.cluster.machines.values():
+        machine.kill(power=True)
+    run.check_everywhere()
 
 
 def test_a_member_without_room_is_not_asked_again_and_again(

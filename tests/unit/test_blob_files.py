@@ -473,6 +473,17 @@ def test_quarantine(bed: Bed) -> None:
     assert bed.run(bed.get(blob(1))) == data
 
 
+def test_a_quarantine_that_was_removed_is_made_again(bed: Bed) -> None:
+    """Scenario 47: the bad copy passed for one that is gone already, and stayed counted."""
+    bed.file(blob(1)).write_bytes(b"rot")
+    (bed.path / QUARANTINE).rmdir()
+    assert bed.run(bed.files.bad_copies()) == []
+
+    assert bed.run(bed.files.quarantine(blob(1)))
+
+    assert [copy.blob for copy in bed.run(bed.files.bad_copies())] == [blob(1)]
+
+
 def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> None:
     """It counted through all blobs; such a copy may have the last sound block."""
     bed = Bed(tmp_path)
@@ -672,14 +683,15 @@ def test_prepare_may_be_repeated(tmp_path: Path) -> None:
     assert len(list(tmp_path.iterdir())) == 260
 
 
-def test_out_of_descriptors_is_no_damage(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fault 44: EMFILE must neither quarantine a good copy nor end the process."""
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM])
+def test_a_shortage_is_no_damage(bed: Bed, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+    """Faults 44, 45: it must neither quarantine a good copy nor end the process."""
     bed.run(bed.put(blob(1), b"x"))
     real = os.open
 
     def failing(path: str, flags: int, mode: int = 0o777) -> int:
         if blob(1).hex() in str(path) or "/tmp/" in str(path).removeprefix("/tmp"):
-            raise OSError(errno.EMFILE, "Too many open files")
+            raise OSError(code, os.strerror(code))
         return real(path, flags, mode)
 
     monkeypatch.setattr(os, "open", failing)

@@ -478,7 +478,7 @@ def test_rate_and_time_left_follow_the_last_half_minute() -> None:
     """What a killed copy left counts as done, but is no sign of speed; and clients may slow a resync down."""
     clock, jobs = ManualClock(), Jobs()
     care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    care.update([_member()])
+    care.update([_member()], commit_index=1)
 
     for second in range(1, 41):
         clock.advance(1)
@@ -493,10 +493,10 @@ def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() ->
     clock, jobs = ManualClock(), Jobs()
     care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
 
-    care.update([_member(caught_up=False)])
+    care.update([_member(caught_up=False)], commit_index=1)
     assert jobs.started == []
-    care.update([_member()])
-    care.update([_member()])
+    care.update([_member()], commit_index=1)
+    care.update([_member()], commit_index=1)
     assert jobs.started == [{"node": N2, "full": True}]
     assert not care.is_in_sync(_member())
     care.progress(1, {"bytes_done": 10, "bytes_total": 30})
@@ -506,20 +506,20 @@ def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() ->
     assert care.is_compared(_member())
     assert care.is_in_sync(_member())
 
-    care.update([_member(owed=5)])
+    care.update([_member(owed=5)], commit_index=1)
     assert len(jobs.started) == 1, "late answers of a write need no resync"
     clock.advance(1.5)
-    care.update([_member(owed=5)])
+    care.update([_member(owed=5)], commit_index=1)
     assert jobs.started[1] == {"node": N2, "full": False}
     clock.advance(5)
     assert not care.is_in_sync(_member(owed=5)), "owed for more than 5 s"
     jobs.ended[1](False, {"error": "disk"})
     clock.advance(2)
-    care.update([_member(owed=5)])
+    care.update([_member(owed=5)], commit_index=1)
     assert len(jobs.started) == 3, "a failed job is tried again"
 
-    care.update([_member(connected=False)])
-    care.update([_member()])
+    care.update([_member(connected=False)], commit_index=1)
+    care.update([_member()], commit_index=1)
     assert jobs.started[3]["full"], "compared in full after every connection"
 
 
@@ -528,10 +528,10 @@ def test_no_gateway_no_job_and_a_new_leader_compares_for_itself() -> None:
     clock, jobs = ManualClock(), Jobs()
     care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
     jobs.has_gateway = False
-    care.update([_member()])
+    care.update([_member()], commit_index=1)
     jobs.has_gateway = True
     clock.advance(2)
-    care.update([_member()])
+    care.update([_member()], commit_index=1)
     jobs.ended[0](True, {})
     care.reset()
     assert not care.is_compared(_member())

@@ -53,7 +53,7 @@ class Bed:
 
     def update(self, *members: MemberView, after_s: float = 0.5) -> None:
         self.clock.advance(after_s)
-        self.care.update(members)
+        self.care.update(members, commit_index=1)
 
 
 def test_each_connection_is_compared_in_full_once() -> None:
@@ -73,6 +73,19 @@ def test_each_connection_is_compared_in_full_once() -> None:
     bed.update(BACK)
 
     assert len(bed.started) == 2
+
+
+def test_long_resyncs_hold_up_no_other_member() -> None:
+    """Two newcomers may need days, and an old member one rotten copy."""
+    bed = Bed()
+    members = [replace(BACK, node=NodeId(f"n{n}@{n:016}")) for n in (4, 5, 2)]
+    bed.update(*members)
+    bed.update(*members, after_s=10)
+    assert len(bed.started) == 2
+
+    bed.update(*members, after_s=20)
+
+    assert bed.started[2:] == [{"node": N2, "full": True}]
 
 
 def test_nothing_begins_before_the_member_caught_up_and_has_a_gateway() -> None:

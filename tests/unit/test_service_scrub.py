@@ -28,7 +28,7 @@ from sos.limits import KIB, MIB
 from sos.service.access import CatalogAccess
 from sos.service.members import MemberAddresses
 from sos.service.scrub import Scrub
-from sos.service.scrub_memory import Position, ScrubMemory
+from sos.service.scrub_memory import Position, Remembered, ScrubMemory
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 
@@ -387,13 +387,23 @@ def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
         task = asyncio.create_task(bed.make().run_paced(bed.reports.append))
         while memory.load()[1] is None:  # noqa: ASYNC110 - the file is what is waited for
             await asyncio.sleep(0)
-        position, last_pass_ms = memory.load()
+        position, last_pass_ms, _ = memory.load()
         assert (position, last_pass_ms is None) == (Position(), False)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
     bed.run(work())
     assert bed.lost == [blob(3)]
+
+
+def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -> None:
+    """The next pass is a day away, and the restart would seem to have mended it."""
+    bed.run(bed.store(1, 20 * KIB))
+    bed.path(1).unlink()
+    bed.path(1).symlink_to(bed.path(1))
+    bed.run(bed.scrub.run_now(bed.reports.append))
+
+    assert bed.make().values()["last_unreadable"] == 1
 
 
 def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
@@ -411,15 +421,15 @@ def test_a_torn_memory_is_a_fresh_start(tmp_path: Path, text: str) -> None:
     """The file is never synced: whatever a crash leaves of it costs a pass, no more."""
     path = tmp_path / "scrub"
     path.write_text(text)
-    assert ScrubMemory(path, N1).load() == (Position(), None)
+    assert ScrubMemory(path, N1).load() == Remembered(Position(), None)
 
 
 def test_another_incarnation_begins_anew(tmp_path: Path) -> None:
     """It came back because something here was damaged: nothing that was read before counts."""
     path = tmp_path / "scrub"
     ScrubMemory(path, N1).save(Position(after=blob(1)), 5)
-    assert ScrubMemory(path, N1).load() == (Position(after=blob(1)), 5)
-    assert ScrubMemory(path, N2).load() == (Position(), None)
+    assert ScrubMemory(path, N1).load() == Remembered(Position(after=blob(1)), 5)
+    assert ScrubMemory(path, N2).load() == Remembered(Position(), None)
 
 
 def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:

@@ -1,0 +1,87 @@
+"""A catalog whose file is mostly free pages is written anew when its disk is low (docs/decisions/0097).
+
+LMDB uses the pages of deleted rows again, but never gives them back to the file system, where blobs need them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Callable
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from sos.catalog.environment import LmdbError
+from sos.catalog.store import CatalogStore
+from sos.clock import Clock
+from sos.core.disk_watch import DiskWatch
+from sos.core.snapshots import encode_point, installed_at
+from sos.errors import EXIT_DISK, Corruption, FatalStop
+from sos.telemetry import log
+
+_RETRY_S: Final = 60.0  # each attempt holds up deletes and reads
+
+
+class Compaction:
+    """While it ``is_running`` nothing may be applied: the copy takes the place of what it was made of."""
+
+    def __init__(
+        self, *, store: CatalogStore, disk: DiskWatch, clock: Clock, on_swapped: Callable[[], None]
+    ) -> None:
+        self._store = store
+        self._disk = disk
+        self._clock = clock
+        self._on_swapped = on_swapped
+        self._task: asyncio.Task[None] | None = None
+        self._failed_at = -inf
+
+    @property
+    def is_running(self) -> bool:
+        return self._task is not None
+
+    def update(self) -> None:
+        """Begin, if the copy fits on the disk and brings writes back."""
+        if self.is_running or not self._disk.is_low:
+            return
+        space = self._store.space()
+        fits = space.live_bytes + self._disk.floor_bytes <= self._disk.free_bytes
+        is_due = self._clock.monotonic() - self._failed_at >= _RETRY_S
+        if fits and is_due and self._disk.is_relieved_by(space.free_bytes):
+            self._task = asyncio.get_running_loop().create_task(self._run())
+            self._task.add_done_callback(self._ended)
+
+    async def wait(self) -> None:
+        """Until no thread reads the catalog for this."""
+        if self._task is not None:
+            await asyncio.wait((self._task,))
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._task = None
+        if not task.cancelled():
+            task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
+
+    async def _run(self) -> None:
+        store = self._store
+        store.commit()
+        file, generation, space = store.compacted_file, store.generation, store.space()
+        # Else a copy from another member has come meanwhile.
+        if await self._copy(file) and store.generation == generation:
+            point = installed_at(store.boundary)
+            store.install_snapshot(file, b"" if point is None else encode_point(point))
+            log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
+            self._on_swapped()
+        else:
+            self._failed_at = self._clock.monotonic()
+            await asyncio.to_thread(file.unlink, missing_ok=True)
+
+    async def _copy(self, file: Path) -> bool:
+        """Whether it is whole and durable. Raises: FatalStop."""
+        try:
+            await asyncio.to_thread(self._store.copy_snapshot, file)
+        except (Corruption, LmdbError, OSError) as error:
+            if isinstance(error, OSError) and error.errno == errno.EIO:
+                raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
+            log.warning("core.catalog.not_compacted", why=str(error))
+            return False
+        return True
