@@ -420,6 +420,9 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                     NodeId(arguments["node"]), full=arguments["full"], report=progress.report
                 )
             case "ping":
+                await gateway.peers.ping(gateway.members.at(**arguments))
+                return {}
+            case "try_out":
                 await gateway.peers.try_out(gateway.members.at(**arguments))
                 return {}
             case "count_copies":

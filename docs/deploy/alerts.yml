@@ -67,14 +67,14 @@ groups:
           summary: "{{ $value }} blobs are damaged on all members: their objects answer 500"
           action: "sos scrub names them; docs/operations.md, Damage."
       - alert: SosUnreachableBlobs
-        expr: max(sos_unreachable_blobs{process="core"}) > 0
+        expr: max(sos_unreachable_blobs{process="core"}) > 0 and on() min(sos_member_reachable) == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "No member within reach has {{ $value }} blobs: their objects cannot be read"
           action: "Start the members that are away with their data directories, never with empty ones; sos doctor."
       - alert: SosElections
-        expr: max(increase(sos_raft_term{process="core"}[10m])) > 5
+        expr: delta(max(sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "More than five elections in ten minutes"

@@ -69,6 +69,8 @@ class BlobFiles:
         self._threads = DiskThreads(count=threads, name="blob", on_fatal=on_fatal)
         # Unlinking 5 GiB took 846 ms, a scan reads every name: neither may hold up reads and writes.
         self._slow = DiskThreads(count=1, name="blob-slow", on_fatal=on_fatal)
+        # A scan of millions of files takes minutes, in which bad copies are put away and deleted ones unlinked.
+        self._scanning = DiskThreads(count=1, name="blob-scan", on_fatal=on_fatal)
         # Of a resync: what clients write and read does not wait behind its syncs.
         self._bulk = DiskThreads(count=BULK_THREADS, name="blob-bulk", on_fatal=on_fatal)
         self._bad = Quarantine(self._disk, directory)
@@ -308,7 +310,7 @@ class BlobFiles:
         since do not show. The scan is dropped with the last page. ``comparison``: a token for pages that several processes
         of a node may give; no process answers it from a scan of before its first question.
         """
-        return await self._slow.submit(self._inventory, after, limit, comparison)
+        return await self._scanning.submit(self._inventory, after, limit, comparison)
 
     def _inventory(self, after: BlobId | None, limit: int, comparison: str) -> list[BlobId]:
         if after is None or self._scanned is None or comparison not in self._comparisons:
@@ -403,6 +405,7 @@ class BlobFiles:
         self._threads.close()
         self._bulk.close()
         self._slow.close()
+        self._scanning.close()
         self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
 
 

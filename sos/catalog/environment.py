@@ -95,6 +95,7 @@ READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
 INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
+COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
 DATA_FILE: Final = "data.mdb"
 POINTER: Final = "current"
 

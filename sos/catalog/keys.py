@@ -258,6 +258,11 @@ def releasing_key(upload: UploadId) -> bytes:
     return RELEASING + upload
 
 
+def behind(table: bytes) -> bytes:
+    """Above every key of ``table``, and below those of the next."""
+    return bytes([table[0] + 1])
+
+
 def first_index_of(blob: BlobId) -> int:
     """The applied index at which the blob's upload began."""
     return int.from_bytes(blob[:8], "big")

@@ -10,6 +10,7 @@ from sos.catalog.environment import (
     MapResizedError,
     copy_environment,
     generation_directory,
+    live_bytes,
     meaning_of,
     open_reader,
     read_pointer,
@@ -74,8 +75,12 @@ class CatalogReader:
         copy_environment(self._environment, Path(file))
 
     def used_bytes(self) -> int:
-        """The most that a copy can take."""
+        """How long the file is at least."""
         return used_bytes(self._environment)
+
+    def live_bytes(self) -> int:
+        """What a copy takes."""
+        return live_bytes(self._environment)
 
     def close(self) -> None:
         """Close the environment; open views end."""

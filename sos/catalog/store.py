@@ -13,6 +13,7 @@ from sos.catalog import records
 from sos.catalog.answers import CopyPoint, MemberList
 from sos.catalog.batch import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
 from sos.catalog.environment import (
+    COMPACTED_FILE,
     DATA_FILE,
     INCOMING,
     GrowthRoom,
@@ -44,7 +45,6 @@ from sos.packing import PackingError
 _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
-_COMPACTED_FILE: Final = "compacted.mdb"
 
 
 class Space(NamedTuple):
@@ -115,7 +115,7 @@ class CatalogStore:
         path = Path(directory)
         generation = read_pointer(path)
         remove_generations(path, lambda other: other != generation)
-        for copy in (*path.glob(f"{INCOMING}/*"), path / _COMPACTED_FILE):
+        for copy in path.glob(f"{INCOMING}/*"):
             copy.unlink(missing_ok=True)
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)
@@ -259,8 +259,8 @@ class CatalogStore:
     # --- snapshots --------------------------------------------------------------------------------
     @property
     def compacted_file(self) -> Path:
-        """The place for a copy that is to replace this very catalog; ``open`` removes what a crash left there."""
-        return self._directory / _COMPACTED_FILE
+        """The place for a copy that is to replace this very catalog; the next start removes what a crash left there."""
+        return self._directory / COMPACTED_FILE
 
     def copy_snapshot(self, file: str | Path) -> CopyPoint:
         """A consistent, compacted copy in a new durable file. Long: run it in a thread, next to ``apply``.
@@ -286,15 +286,16 @@ class CatalogStore:
             path = make_generation(self._directory, generation)
             os.rename(file, path / DATA_FILE)
             sync_path(path / DATA_FILE)
-            _write_boundary(path / _BOUNDARY_FILE, boundary)
+            if boundary:
+                _write_boundary(path / _BOUNDARY_FILE, boundary)
             sync_path(path)
             hit("install.before_swap")
             write_pointer(self._directory, generation)
-        except OSError as error:
+            hit("install.after_swap")
+            self._environment = open_writer(path)
+        except (LmdbError, OSError) as error:
             self._is_failed = True
             raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
-        hit("install.after_swap")
-        self._environment = open_writer(path)
         self._generation = generation
         self._growth = GrowthRoom(self._environment, self._path() / DATA_FILE)
         with self.view() as view:

@@ -446,9 +446,11 @@ class View(RowReader):
         if record is None or record.inline or node in record.holders:
             return True
         is_member = any(member.node == node for member in self.members())
-        return (
-            not is_member or self._row(keys.owed_key(node, blob), records.decode_owed) is not None
-        )
+        return not is_member or self.is_owed(node, blob)
+
+    def is_owed(self, node: NodeId, blob: BlobId) -> bool:
+        """Whether ``blob`` stands in the list of what ``node`` owes."""
+        return self._row(keys.owed_key(node, blob), records.decode_owed) is not None
 
     def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[OwedBlob]:
         """Blobs of which ``node`` has no copy, by id, from the first greater than ``after``."""
@@ -548,6 +550,14 @@ class View(RowReader):
             if number == limit:
                 return found, row_key
         return found, None
+
+    def last_key_of(self, table: bytes) -> bytes:
+        """The greatest database key in ``table`` or before it: where a walk ends while newer rows come. Raises: Corruption."""
+        cursor = self._transaction.cursor()
+        if not (cursor.prev() if seek(cursor, keys.behind(table)) else cursor.last()):
+            return b""
+        check_row(self._transaction, cursor.key(), cursor.value())
+        return cursor.key()
 
     def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
         """Check the first ``limit`` rows behind database key ``after``: the last one's key, None at the end; their bytes.

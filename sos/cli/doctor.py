@@ -292,7 +292,8 @@ def _disk(row: dict[str, Any], *, own: dict[str, Any]) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.BROKEN,
             what=f"{row['name']} has no room left: it takes no log entries until there is space",
-            do="free space on that file system, by hand if deletes are refused, too; it goes on by itself",
+            do="free space on that file system by hand, or enlarge it, then it goes on by itself: deletes do not reach it; "
+            'if all there is its own: docs/operations.md, "Disks"',
         )
         return
     if row.get("disk_low"):

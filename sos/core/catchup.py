@@ -69,6 +69,7 @@ class _Care:
     pause_s: float = _RETRY_S  # after the next failure; doubles with each in a row
     retry_at: float = 0.0
     started: float = 0.0
+    ended: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
     # When how many bytes were done; the first is the last one before ``_RATE_S`` began.
     marks: deque[tuple[float, int]] = field(default_factory=deque)
@@ -160,7 +161,7 @@ class CatchUp:
             for other in self._care.values()
         )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        rests = member.is_disk_low and now - care.started < _LOW_RETRY_S
+        rests = member.is_disk_low and now - care.ended < _LOW_RETRY_S
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
 
     def _start(self, member: MemberView, care: _Care, now: float) -> None:
@@ -168,7 +169,7 @@ class CatchUp:
         doubt, is_listed = member.doubt, member.is_listed
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
-            care.job_id = None
+            care.job_id, care.ended = None, self._clock.monotonic()
             care.progress = {}
             # Blobs that nobody can give stand in the owed list: comparing again would tell nothing new.
             if is_full and is_done:

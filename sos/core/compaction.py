@@ -35,21 +35,34 @@ class Compaction:
         self._on_swapped = on_swapped
         self._task: asyncio.Task[None] | None = None
         self._failed_at = -inf
+        self._live_bytes = 0  # at the last look
+        self._has_handed_over = False
 
     @property
     def is_running(self) -> bool:
         return self._task is not None
 
-    def update(self) -> None:
-        """Begin, if the copy fits on the disk and brings writes back."""
-        if self.is_running or not self._disk.is_low:
-            return
-        space = self._store.space()
-        fits = space.live_bytes + self._disk.floor_bytes <= self._disk.free_bytes
-        is_due = self._clock.monotonic() - self._failed_at >= _RETRY_S
-        if fits and is_due and self._disk.is_relieved_by(space.free_bytes):
+    def update(self, hand_over: Callable[[], bool]) -> None:
+        """Once a second. ``hand_over``: asks another member to lead, if this one does; whether it asked."""
+        if not self._is_due():
+            self._has_handed_over = False
+        elif not self._has_handed_over and hand_over():
+            self._has_handed_over = True
+        else:
             self._task = asyncio.get_running_loop().create_task(self._run())
             self._task.add_done_callback(self._ended)
+
+    def _is_due(self) -> bool:
+        """The copy fits on the disk and brings writes back; and deletes no longer make it smaller."""
+        if self.is_running or not self._disk.is_low:
+            return False
+        space = self._store.space()
+        before, self._live_bytes = self._live_bytes, space.live_bytes
+        return (
+            before <= space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
+            and self._disk.is_relieved_by(space.free_bytes)
+            and self._clock.monotonic() - self._failed_at >= _RETRY_S
+        )
 
     async def wait(self) -> None:
         """Until no thread reads the catalog for this."""
@@ -65,23 +78,27 @@ class Compaction:
         store = self._store
         store.commit()
         file, generation, space = store.compacted_file, store.generation, store.space()
-        # Else a copy from another member has come meanwhile.
-        if await self._copy(file) and store.generation == generation:
-            point = installed_at(store.boundary)
-            store.install_snapshot(file, b"" if point is None else encode_point(point))
-            log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
-            self._on_swapped()
-        else:
+        why = await self._copy(file)
+        if store.generation != generation:
+            why = "a copy from another member has come meanwhile"
+        elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
+            why = "the disk has filled meanwhile"
+        if why is not None:
+            log.warning("core.catalog.not_compacted", why=why)
             self._failed_at = self._clock.monotonic()
             await asyncio.to_thread(file.unlink, missing_ok=True)
+            return
+        point = installed_at(store.boundary)
+        store.install_snapshot(file, b"" if point is None else encode_point(point))
+        log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
+        self._on_swapped()
 
-    async def _copy(self, file: Path) -> bool:
-        """Whether it is whole and durable. Raises: FatalStop."""
+    async def _copy(self, file: Path) -> str | None:
+        """Why there is no whole and durable copy; None: there is. Raises: FatalStop."""
         try:
             await asyncio.to_thread(self._store.copy_snapshot, file)
         except (Corruption, LmdbError, OSError) as error:
             if isinstance(error, OSError) and error.errno == errno.EIO:
                 raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
-            log.warning("core.catalog.not_compacted", why=str(error))
-            return False
-        return True
+            return str(error)
+        return None

@@ -34,9 +34,9 @@ class DiskWatch:
         is_enough = self.free_bytes + more_bytes >= self._reserve_bytes * _RELEASE_FACTOR
         return is_enough and self._is_much(more_bytes)
 
-    def takes_rows(self, *, free_bytes: int, catalog_free_bytes: int) -> bool:
+    def takes_rows(self, catalog_free_bytes: int) -> bool:
         """Whether a low disk still takes what needs no blob: the catalog has free pages, and the journal some room."""
-        return self._is_much(catalog_free_bytes) and free_bytes >= self._reserve_bytes // 2
+        return self._is_much(catalog_free_bytes) and self.free_bytes >= self._reserve_bytes // 2
 
     def _is_much(self, size_bytes: int) -> bool:
         return size_bytes >= self._reserve_bytes * (_RELEASE_FACTOR - 1)

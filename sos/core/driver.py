@@ -100,6 +100,7 @@ class MemberDriver:
         self._contacts.expected = {}
         self._raft.set_learners(())
         self._reach.update({})
+        self._reach.watch(())
         self._changes.reset()
 
     def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
@@ -182,6 +183,10 @@ class MemberDriver:
         """Look, and do the next thing. Twice a second while this node leads."""
         self._advance(self.situation(views))
         self._reach.update(self.learners)
+        running = {view.node for view in views if view.is_connected and view.has_gateway} - {
+            self._node
+        }
+        self._reach.watch(one for one in self._raft.members.members if one.node in running)
 
     def turn(self) -> None:
         """At every turn of Raft: a newcomer on a busy cluster is close to the end of the log for moments only."""
@@ -200,7 +205,9 @@ class MemberDriver:
             step = follow(situation) or step
         self._contacts.expected = self._changes.expected(situation)
         self._feed(situation, admission.learners(situation) | self._changes.learners(situation))
-        self.warnings = admission.warnings(situation) + misplaced(situation)
+        self.warnings = (
+            admission.warnings(situation) + misplaced(situation) + self._reach.warnings()
+        )
         self._is_near = is_near
         if isinstance(step, ProposeList):
             self._propose(step, situation)

@@ -212,7 +212,7 @@ class Member:
             changes=self.changes,
             views=lambda: table.member_views(self),
             risks=self.risks,
-            reach=Reach(self.jobs.start),
+            reach=Reach(self.jobs.start, clock),
             away_s_min=config.test.wiped_away_s,
             level=self._needed_level,
         )
@@ -548,7 +548,6 @@ class Member:
         """Tell the gateways, if anything changed."""
         members = self.raft.members
         leader = self.raft.leader
-        is_low = self._lacks_room(catalog_free_bytes=0)
         state = NodeState(
             node=self.node,
             cluster_id=self.record.cluster_id,
@@ -559,8 +558,8 @@ class Member:
             is_leader=self.raft.is_leader,
             members=member_states(members, own=self.node, connected=self._transport.connected()),
             write_quorum=members.blob_quorum,
-            is_disk_low=is_low,
-            takes_rows=is_low and not self._lacks_room(self.store.space().free_bytes),
+            is_disk_low=self._lacks_room(for_blobs=True),
+            takes_rows=not self._lacks_room(for_blobs=False),
             others=self.contacts.others(self.driver.learners),
             is_removed=self._is_ending,
             is_disk_full=self.disk.is_full,
@@ -576,20 +575,22 @@ class Member:
         needed = self.disk.floor_bytes // 4
         return self.disk.room_bytes() >= needed and self.store.keep_room(needed)
 
-    def _lacks_room(self, catalog_free_bytes: int) -> bool:
-        """New writes are refused: this disk is low, or so many others are that no majority has room.
+    @property
+    def takes_rows(self) -> bool:
+        """Whether this disk is low, and yet has room for what needs no blob."""
+        return self.disk.is_low and self.disk.takes_rows(self.store.space().free_bytes)
 
-        ``catalog_free_bytes``: pages that the write can use. The others deleted the same rows.
-        """
-        takes = partial(self.disk.takes_rows, catalog_free_bytes=catalog_free_bytes)
-        if self.disk.is_low and not takes(free_bytes=self.disk.free_bytes):
+    def _lacks_room(self, *, for_blobs: bool) -> bool:
+        """New writes are refused: this disk is low, or so many others are that no majority has room."""
+        if self.disk.is_low and (for_blobs or not self.takes_rows):
             return True
-        reports = [self.peers.report(NodeId(m.node)) for m in self.raft.members.members]
-        low = sum(
-            one is not None and one.is_disk_low and not takes(free_bytes=one.free_bytes)
-            for one in reports
-        )
-        return len(reports) - low < self.raft.members.majority
+        nodes = [NodeId(one.node) for one in self.raft.members.members]
+        low = [node for node in nodes if (told := self.peers.report(node)) and told.is_disk_low]
+        if not for_blobs:
+            low = [
+                node for node in low if not ((disk := self.peers.disk(node)) and disk.takes_rows)
+            ]
+        return len(nodes) - len(low) < self.raft.members.majority
 
     def follow_list(self) -> None:
         """Dial the members in force, know whom lists removed; a node that was removed itself ends here."""

@@ -97,14 +97,20 @@ def encode_report(report: NodeReport) -> bytes:
 def encode_disk(disk: DiskReport) -> bytes:
     """How a node's disk does, twice a second."""
     sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
-    return pack([int(AppKind.DISK), sync_us, disk.is_full, disk.is_old])
+    return pack([int(AppKind.DISK), sync_us, disk.is_full, disk.is_old, disk.takes_rows])
 
 
 def check_disk(fields: Sequence[Any]) -> DiskReport:
     """Raises: AppRefused."""
     sync_us, is_full = known_fields(fields, (int, bool), "a word on a disk")
-    is_old = len(fields) > 2 and fields[2] is True  # early releases do not tell it
-    return DiskReport(sync_s=None if sync_us < 0 else sync_us / 1e6, is_full=is_full, is_old=is_old)
+    # Early releases do not tell these.
+    is_old, takes_rows = (len(fields) > at and fields[at] is True for at in (2, 3))
+    return DiskReport(
+        sync_s=None if sync_us < 0 else sync_us / 1e6,
+        is_full=is_full,
+        is_old=is_old,
+        takes_rows=takes_rows,
+    )
 
 
 def encode_clock(wall_ms: int) -> bytes:

@@ -1,48 +1,71 @@
-"""Whether the leader's gateway reaches the blob ports of nodes that are to become members (docs/decisions/0092).
+"""Whether the leader's gateway reaches the blob ports of members, and of nodes that are to become ones (docs/decisions/0092).
 
-The log comes to a newcomer over a connection that it made itself; blobs are sent to the address that it tells.
+The log comes to a newcomer over a connection that it made itself; blobs are sent to the address that it tells. And a member whose
+blob port is closed misses no entry of the log.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from sos.catalog.model import NodeId
+from sos.clock import Clock
 from sos.core.newcomers import Newcomer
 from sos.core.risk import StartJob
+from sos.raft.members import Member
+
+_AGAIN_S: Final = 10.0  # after a member has answered
+_FAILURES_MIN: Final = 4  # in a row: a gateway that starts again is no trouble
 
 
 @dataclass(slots=True)
 class _Probe:
     trouble: str | None = ""  # None: it has answered
     is_running: bool = False
+    failures: int = 0
+    due_at: float = 0.0
 
 
 class Reach:
     """Driven twice a second while this node leads; one answer is enough for as long as a learner stays one."""
 
-    def __init__(self, start_job: StartJob) -> None:
+    def __init__(self, start_job: StartJob, clock: Clock) -> None:
         self._start_job = start_job
+        self._clock = clock
         self._probes: dict[Newcomer, _Probe] = {}
+        self._of_members: dict[Member, _Probe] = {}
 
     def update(self, learners: Mapping[NodeId, Newcomer]) -> None:
         """Ask those of ``learners`` that have not answered, and forget all others."""
         self._probes = {one: self._probes.get(one) or _Probe() for one in learners.values()}
         for learner, probe in self._probes.items():
             if probe.trouble is not None and not probe.is_running:
-                self._ask(learner, probe)
+                self._ask("try_out", learner, probe)
 
-    def _ask(self, learner: Newcomer, probe: _Probe) -> None:
+    def watch(self, members: Iterable[Member]) -> None:
+        """Ask ``members``, which run, now and then; and forget all others."""
+        now = self._clock.monotonic()
+        self._of_members = {
+            one: self._of_members.get(one) or _Probe(due_at=now + _AGAIN_S) for one in members
+        }
+        for member, probe in self._of_members.items():
+            if now >= probe.due_at and not probe.is_running:
+                self._ask("ping", member, probe)
+
+    def _ask(self, job: str, whom: Newcomer | Member, probe: _Probe) -> None:
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             probe.is_running = False
-            probe.trouble = (
-                None if is_done else str(values["error"]).removeprefix("PeerUnreachable: ")
-            )
+            if is_done:
+                probe.trouble, probe.failures = None, 0
+                probe.due_at = self._clock.monotonic() + _AGAIN_S
+            else:
+                probe.trouble = str(values["error"]).removeprefix("PeerUnreachable: ")
+                probe.failures += 1
 
-        arguments = {"node": learner.node, "address": learner.blob_address}
-        probe.is_running = self._start_job("ping", arguments, ended) is not None
+        arguments = {"node": whom.node, "address": whom.blob_address}
+        probe.is_running = self._start_job(job, arguments, ended) is not None
 
     def unreached(self) -> dict[NodeId, str]:
         """Learners that have not answered, and why; empty while the first question is under way."""
@@ -51,3 +74,12 @@ class Reach:
             for one, probe in self._probes.items()
             if probe.trouble is not None
         }
+
+    def warnings(self) -> list[str]:
+        """One for each member that does not answer."""
+        return [
+            f"the leader cannot reach the blob port of {one.name}, {one.blob_address} ({probe.trouble}): open that port; "
+            "until then that member gets no body above 16 KiB"
+            for one, probe in self._of_members.items()
+            if probe.failures >= _FAILURES_MIN
+        ]

@@ -63,6 +63,7 @@ class Rounds:
             sync_s=node.sync_times.typical_s(),
             is_full=node.disk.is_full,
             is_old=bool(node.contacts.old_disk.accusers),
+            takes_rows=node.takes_rows,
         )
         wall_ms = self._clock.wall_ms()
         payloads = (
@@ -131,17 +132,7 @@ class Rounds:
     def _mind_own_disk(self, own: DiskReport, views: list[MemberView]) -> None:
         """A leader whose disk is too slow, full or put back hands over to a member whose disk is better."""
         node = self._member
-        staying = {m.node for m in node.raft.members.members if not m.leaving} - {node.node}
-        successors = [
-            Successor(node=view.node, disk=disk)
-            for view in views
-            if view.node in staying
-            and view.is_connected
-            and view.is_up_to_date
-            and view.has_gateway
-            and (disk := node.peers.disk(view.node)) is not None
-        ]
-        heir = self._hand_over.choose(own, successors)
+        heir = self._hand_over.choose(own, self._successors(views))
         if heir is not None and node.raft.transfer_leadership(heir):
             log.warning(
                 "core.leader.hands_over",
@@ -150,6 +141,29 @@ class Rounds:
                 is_full=own.is_full,
                 is_old=own.is_old,
             )
+
+    def _hand_over_to_room(self) -> bool:
+        """If this node leads, to one that is not low and so goes on applying; whether one was asked."""
+        node = self._member
+        if not node.raft.is_leader:
+            return False
+        heirs = self._successors(
+            [view for view in table.member_views(node) if not view.is_disk_low]
+        )
+        return bool(heirs) and node.raft.transfer_leadership(heirs[0].node)
+
+    def _successors(self, views: list[MemberView]) -> list[Successor]:
+        node = self._member
+        staying = {m.node for m in node.raft.members.members if not m.leaving} - {node.node}
+        return [
+            Successor(node=view.node, disk=disk)
+            for view in views
+            if view.node in staying
+            and view.is_connected
+            and view.is_up_to_date
+            and view.has_gateway
+            and (disk := node.peers.disk(view.node)) is not None
+        ]
 
     def _record_recovery(self) -> None:
         """After `sos recover` the survivors' list goes into the log before any other (protocols.md 3.7)."""
@@ -169,7 +183,7 @@ class Rounds:
                 free_bytes=node.disk.free_bytes,
             )
             node.push_state()
-        node.compaction.update()
+        node.compaction.update(self._hand_over_to_room)
         node.log_holds.update(node.peers.applied)
         node.raft.compact(node.store.durable_index)
         node.store.clear_stale_readers()

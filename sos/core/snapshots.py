@@ -29,6 +29,7 @@ from sos.telemetry import log
 
 _RETRY_S: Final = 1.0
 _POINT_S_MAX: Final = 10.0
+_TOLD_S: Final = 10.0  # after a failure; another leader's log may do without a copy
 
 FetchJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 CancelJob = Callable[[int], None]
@@ -101,11 +102,18 @@ class SnapshotFetch:
         self._failures: Counter[NodeId] = Counter()
         self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
         self._job_id: int | None = None
+        self._failure: tuple[float, str] | None = None  # of the last fetch: when, and in words
         self.installed: Callable[[], None] = lambda: None  # told after an installation
 
     @property
     def is_running(self) -> bool:
         return self._task is not None
+
+    def warnings(self) -> list[str]:
+        """Why this node stays behind, while it tries again."""
+        if self._failure is None or self._loop.time() - self._failure[0] > _TOLD_S:
+            return []
+        return [self._failure[1]]
 
     def need(self, leader: NodeId, index: int) -> None:
         """Called by Raft: ``leader`` no longer has what this node lacks.
@@ -171,7 +179,13 @@ class SnapshotFetch:
         self._job_id = None
         if not is_done:
             log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
+            self._failure = (
+                self._loop.time(),
+                f"this node needs a copy of the catalog, and got none from {peer.partition('@')[0]} ({values.get('error')}): "
+                'if room is lacking, see docs/operations.md, "Disks"',
+            )
             return False
+        self._failure = None
         path = values["path"]
         try:
             return await self._install(peer, path)

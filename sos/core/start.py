@@ -12,13 +12,14 @@ import select
 import shutil
 import signal
 from collections.abc import Set
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
 from sos import suspicion
 from sos.catalog.codec import decode_formation
-from sos.catalog.environment import LmdbError
+from sos.catalog.environment import COMPACTED_FILE, LmdbError
 from sos.catalog.model import FormationRecord, NodeId
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
@@ -72,6 +73,8 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     """Lock the directory, load or make its identity, raise its boot number. Raises: StartRefused."""
     path = config.node.data
     lock = lock_directory(disk, path)
+    with suppress(OSError):  # before anything is written: it may have taken the last room
+        os.unlink(os.path.join(path, "catalog", COMPACTED_FILE))
     directory = load_or_return(config, disk=disk, ids=ids, clock=clock)
     is_new = directory is None
     if directory is None:

@@ -51,6 +51,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "damaged_blobs": member.scrubs.damaged_blobs,
         "warnings": [
             *(warnings + _member_warnings(member)),
+            *member.snapshots.warnings(),
             *_digest_warnings(member.rounds.differing),
             *_damage_warnings(member.scrubs.damaged_blobs),
             *_unreadable_warnings(member),

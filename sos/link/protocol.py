@@ -110,7 +110,7 @@ class NodeState:
     ] = ()  # no members, but blobs may be fetched from or brought to them
     is_removed: bool = False  # the node was removed from the cluster, and ends
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
-    takes_rows: bool = False  # although the disk is low: they fit into free pages of the catalog
+    takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
 
 
 @value()

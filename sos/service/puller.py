@@ -269,11 +269,17 @@ class Puller:
         # While earlier reports waited for a leader, a read may have found a new copy bad, and told that before.
         gone = set(await self._files.absent([blob for blob in gained if blob in named]))
         told = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
+        lost = [blob for blob, is_here in told if not is_here]
+        if (
+            not self._files.has_room()
+        ):  # it fails for the same ones each time, and entries take its last room
+            node = self._access.link.state.node
+            lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
         hit("resync.before_report")
         try:
             await self._link.report_holders(
                 [blob for blob, is_here in told if is_here and blob in named],
-                [blob for blob, is_here in told if not is_here],
+                lost,
             )
         except Unavailable as error:
             log.warning("resync.unreported", blobs=len(finished), why=str(error))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.blob.checking import SLICE_BYTES, Checked, Expected, State, groups, not_sound
 from sos.blob.reading import Unreadable
+from sos.catalog import keys
 from sos.catalog.model import BlobId, BlobRecord
 from sos.errors import Corruption, Unavailable
 from sos.failpoints import hit
@@ -248,8 +249,15 @@ class Scrub:
             await pace.take(size_bytes)
         else:
             await asyncio.sleep(0)  # requests go first
-        position.after = last or b""
+        position.after = b"" if last is None else self._within_table(position, last)
         return last is not None
+
+    def _within_table(self, position: Position, key: bytes) -> bytes:
+        """Where the walk goes on after ``key``: rows that came after it entered their table wait for the next pass."""
+        table = key[: keys.PREFIX_BYTES]
+        if not position.table_end.startswith(table):
+            position.table_end = self._access.peek(lambda view: view.last_key_of(table))
+        return key if key < position.table_end else keys.behind(table)
 
     async def _add_up_records(self) -> None:
         """Finds a page of another time, whose records are all sound. Raises: Unavailable; if for damage, the core was told.
@@ -266,10 +274,12 @@ class Scrub:
             if not await self._may_go_on(position, pace):
                 return
             if group[0].size_bytes > SLICE_BYTES:
-                await self._take([await self._in_slices(group[0], pace)], position)
-                continue
-            await pace.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
-            await self._take(await self._checker.check(group), position)
+                checked = [await self._in_slices(group[0], pace)]
+            else:
+                await pace.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
+                checked = await self._checker.check(group)
+            await self._take(checked, position)
+            position.after = group[-1].blob_id  # a page of large ones takes hours
 
     async def _read_fast(self, mine: Sequence[Expected], position: Position) -> None:
         queue = groups(mine)

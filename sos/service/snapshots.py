@@ -11,6 +11,7 @@ import errno
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
+from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +28,7 @@ from sos.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     BLOCK_BYTES,
+    MIB,
     SNAPSHOT_COPIES_MAX,
     SNAPSHOT_KEPT_S,
 )
@@ -146,7 +148,7 @@ class SnapshotServer:
         log.info("snapshot.copy.started", member=member)
         part = path.with_name(path.name + _PART)
         try:
-            _check_space(self._directory, self._reader.used_bytes() + self._floor_bytes)
+            _check_space(self._directory, self._reader.live_bytes() + self._floor_bytes)
             await asyncio.to_thread(self._reader.copy_snapshot, part)
             hit("snapshot.before_rename")
             part.rename(path)
@@ -285,8 +287,10 @@ def _check_space(directory: Path, needed_bytes: int) -> None:
 
     Not more than that: a member without a catalog heals nobody's disk, and waits for this one. Raises: Unavailable.
     """
-    if free_bytes(directory) < needed_bytes:
-        raise _NoRoom("the disk has no room for a copy of the catalog")
+    if (lacking := needed_bytes - free_bytes(directory)) > 0:
+        raise _NoRoom(
+            f"the disk has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
+        )
 
 
 def _unlink(path: Path) -> None:

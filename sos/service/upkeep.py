@@ -78,15 +78,22 @@ class Upkeep:
 
     async def run(self) -> None:
         """For ever; ends by cancellation."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._repeat(self.sweep))  # of millions of files it takes minutes
+            await self._repeat(self._tidy)
+
+    async def _tidy(self) -> None:
+        await self.unlink_forgotten()
+        await self.forget_begun()
+        await self._remove_expired_pins()
+        await self._remove_unread()
+        await self.tidy_quarantine()
+
+    async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
         while True:
             await asyncio.sleep(self._turn_s)
             try:
-                await self.unlink_forgotten()
-                await self.sweep()
-                await self.forget_begun()
-                await self._remove_expired_pins()
-                await self._remove_unread()
-                await self.tidy_quarantine()
+                await work()
             except (Unavailable, DiskFull) as error:
                 log.warning("upkeep.paused", why=str(error))
             except OSError as error:  # garbage stays; what is named is not touched here
@@ -210,7 +217,7 @@ class Upkeep:
             if len(page) < _PAGE or len(below) < len(page):
                 break
             after = page[-1]
-        self._swept_floor = floor
+        self._swept_floor, self._sweep_at_s = floor, self._clock.monotonic() + self._sweep_s
 
 
 def _unnamed(view: View, blobs: list[BlobId]) -> list[BlobId]:

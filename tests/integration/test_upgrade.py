@@ -28,6 +28,7 @@ from tests.integration.cluster import REPOSITORY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
     KIB,
+    catalog_view,
     check_all,
     content,
     delete_ok,
@@ -157,6 +158,11 @@ def _version(node: TestNode) -> str:
     return __version__ if node.program == REPOSITORY else PREVIOUS_VERSION
 
 
+def _chain(node: TestNode) -> bytes:
+    with catalog_view(node) as view:
+        return view.digests().chain
+
+
 def _use_both_releases(cluster: Cluster) -> None:
     """More than the load does, while the first node is of this release and the others are not."""
     new, old, _ = cluster.nodes
@@ -193,6 +199,9 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
         assert load.failed == []
         assert len(load.acknowledged) > 20
         check_all(cluster, load.acknowledged)
+        # Each applied other parts of the log with this release. One that differed may have healed by now.
+        cluster.wait(lambda: len(set(map(_chain, cluster.nodes))) == 1, "equal catalogs")
+        assert not [node.name for node in cluster.nodes if (node.data / "quarantine").exists()]
 
 
 @pytest.fixture(scope="module")

@@ -20,6 +20,7 @@ from sos.service.storing import BodyStore
 from tests.crash.calls import Run, _target
 from tests.sim.nodes.clients import Body, body_of, etag_of
 from tests.sim.nodes.machine import Machine
+from tests.sim.nodes.status import warnings
 
 _BLOB_BYTES: Final = 20_000
 _LOW_BYTES: Final = 512 * KIB
@@ -320,6 +321,19 @@ def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None
     assert "n4" not in cluster.listed()
     cluster.streams.listeners[address] = listener
     _carry_out(run, _ADD)
+
+
+def test_a_member_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
+    """Its node link is up and it owes nothing, so it is in sync; with two such ones every large PUT fails."""
+    cluster, (leader, closed, other) = run.cluster, run.roles()
+    address = str(closed.config.node.blob_listen)
+    listener = cluster.streams.listeners.pop(address)  # as behind a firewall
+    leader.kill_gateway(0)  # with it go the connections that were open
+
+    run.until(lambda: any(f"blob port of {closed.name}, {address}" in w for w in warnings(other)))
+
+    cluster.streams.listeners[address] = listener
+    run.until(lambda: not warnings(other))
 
 
 def test_who_joins_by_a_damaged_member_comes_in_when_that_has_healed(run: Run) -> None:

@@ -15,10 +15,11 @@ from sos.catalog.environment import generation_directory
 from sos.catalog.model import NodeId
 from sos.errors import Unavailable
 from sos.gateway import UseCases
-from sos.limits import MIB
+from sos.limits import KIB, MIB
 from sos.service.snapshots import SnapshotServer
 from tests.crash.calls import Run, _read, _target
 from tests.sim.nodes.clients import etag_of
+from tests.sim.nodes.status import warnings
 
 _INSTALLED: Final = "core.snapshot.installed install"
 _GAP_S_MAX: Final = 1.0
@@ -125,6 +126,19 @@ def test_another_member_gives_the_copy_that_the_leader_cannot(
 
     assert cluster.leader() is leader
     run.check()
+
+
+def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict[str, int]) -> None:
+    """Only its log knew why it stayed behind."""
+    _leave_behind(run)
+    free_bytes[run.machine.name] = 260 * KIB  # just above its floor
+    run.cluster.heal()
+
+    run.until(lambda: any("no room for a copy" in text for text in warnings(run.machine)))
+
+    free_bytes.clear()
+    run.check_everywhere()
+    assert not warnings(run.machine)
 
 
 def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) -> None:

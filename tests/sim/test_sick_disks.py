@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -9,7 +11,9 @@ from typing import Any, Final
 import pytest
 
 from sos.blob.layout import PINS
+from sos.catalog import store as catalog_store
 from sos.catalog import upload_writer
+from sos.catalog.environment import read_pointer
 from sos.catalog.model import Stored, StoredHeaders
 from sos.core.table import member_views
 from sos.errors import StorageFull, Unavailable
@@ -140,6 +144,14 @@ def test_below_the_reserve_only_new_writes_are_refused(
     assert [machine.life for machine in machines] == lives
 
 
+def _store_and_delete(run: Run, *, kept: int) -> None:
+    """A MiB of small objects leaves its pages free; ``kept`` more stay."""
+    for number in range(kept + 64):
+        run.put(f"small-{number}", _INLINE_BYTES)
+    for number in range(64):
+        run.delete(f"small-{number}")
+
+
 def _low_after_deletes(run: Run, free_bytes: dict[str, int], *, kept: int) -> None:
     """Small objects took every disk below its reserve; a MiB of them is deleted, and ``kept`` stay."""
     run.roles()
@@ -176,10 +188,76 @@ def test_a_catalog_that_is_mostly_free_is_written_anew_once(
     _low_after_deletes(run, free_bytes, kept=2)
 
     assert run.cluster.world.counts["core.catalog.compacted"] == 3
+    for machine in run.cluster.machines.values():
+        assert machine.store is not None
+        assert machine.store.boundary() is None, "the release before cannot read an empty one"
     free_bytes.clear()
     for machine in run.cluster.machines.values():
         machine.kill(power=True)
     run.check_everywhere()
+
+
+def test_a_leader_hands_over_before_it_writes_its_catalog_anew(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Writes through all nodes would wait for it."""
+    leader, _, run.asked = run.roles()
+    _store_and_delete(run, kept=2)
+
+    free_bytes[leader.name] = 768 * KIB
+
+    run.until(lambda: run.cluster.world.counts["core.catalog.compacted"] == 1)
+    assert run.cluster.leader() not in (None, leader)
+
+
+@pytest.mark.parametrize("step", ["copy_environment", "write_pointer", "open_writer"])
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
+def test_a_compaction_that_fails_loses_nothing(
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch, step: str, code: int
+) -> None:
+    """P1, P19: the node goes on with the catalog that a start would open, or ends; the copy does not stay."""
+    _, low, run.asked = run.roles()
+    _store_and_delete(run, kept=2)
+    real, failed = getattr(catalog_store, step), []
+
+    def failing(*arguments: Any) -> Any:
+        monkeypatch.setattr(catalog_store, step, real)
+        if step == "copy_environment":
+            real(*arguments)
+        failed.append(step)
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(catalog_store, step, failing)
+    low.was_full = True  # so it may end with 74
+    life, free_bytes[low.name] = low.life, 768 * KIB
+    run.until(lambda: bool(failed))
+    free_bytes.clear()
+    _put_s(run, "after")
+
+    run.check_everywhere()
+    assert (low.life == life) == (step == "copy_environment" and code == errno.ENOSPC)
+    assert low.store is not None
+    assert read_pointer(low.catalog.directory) == low.store.generation
+    assert not list(low.catalog.directory.glob("*.mdb"))
+
+
+def test_a_member_without_room_adds_nothing_to_the_log(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenario 37: each attempt reported all that it owes as lost once more, on its own reserve."""
+    world, (run.asked, low, _) = run.cluster.world, run.roles()
+    free_bytes[low.name] = _LOW_BYTES
+    _put_s(run, "owed")
+    world.run_for(3.0)
+    low.kill()
+
+    world.run_for(5.0)  # it is compared when it is back
+
+    assert world.counts["core.resync.failed"]
+    assert _owed(run, low) == 1
+    assert low.store is not None
+    with low.store.view() as view:
+        assert view.report_sequence(low.node_id) == 0
 
 
 def test_a_member_without_room_is_not_asked_again_and_again(

@@ -676,6 +676,20 @@ def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
     assert list(path.glob("incoming/*")) == []
 
 
+def test_a_copy_needs_no_room_for_free_pages(tmp_path: Path, path: Path) -> None:
+    """A source that asked for that gave no copy, however much was deleted, and no wiped member healed."""
+    log = Log()
+    with closing(CatalogStore.create(path, formation())) as store:
+        run(store, log, create_bucket())
+        run(store, log, *(put(f"key-{n}", inline_body(n + 1, bytes(16_000))) for n in range(100)))
+        run(store, log, *(put(f"key-{n}") for n in range(90)))
+
+    with closing(CatalogReader(path)) as reader:
+        reader.copy_snapshot(tmp_path / "copy")
+        size_bytes = (tmp_path / "copy").stat().st_size
+        assert size_bytes - 16 * 1024 <= reader.live_bytes() <= size_bytes < reader.used_bytes() / 4
+
+
 def test_the_generation_that_is_being_installed_is_no_old_one(path: Path) -> None:
     """P16: old ones are removed in a thread, while the core may install the next."""
     with closing(CatalogStore.create(path, formation())) as store:

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 from collections.abc import Callable, Coroutine
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
@@ -19,6 +20,7 @@ from sos.blob.layout import blob_path
 from sos.blob.threads import DiskThreads
 from sos.catalog.answers import Counters, MemberCopies, OwedBlob
 from sos.catalog.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
+from sos.catalog.store import CatalogStore
 from sos.checksum import crc64nvme
 from sos.cli.scrub import _at as progress_of
 from sos.clock import SystemClock
@@ -29,6 +31,7 @@ from sos.service.access import CatalogAccess
 from sos.service.members import MemberAddresses
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import Position, Remembered, ScrubMemory
+from tests.unit.catalog_samples import Log, create_bucket, formation, inline_body, put, run
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 
@@ -74,6 +77,9 @@ class Catalog:
         if self.is_rotten and after == b"\x02":
             raise Unavailable("the catalog of this node is damaged")  # as the access says it
         return (bytes([after[0] + 1 if after else 1]), 100) if after != b"\x02" else (None, 50)
+
+    def last_key_of(self, table: bytes) -> bytes:
+        return table + b"\xff"
 
     def buckets(self) -> list[BucketRecord]:
         return [_BUCKET]
@@ -274,6 +280,31 @@ def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.Mo
 
     assert bed.run(work())["last_blobs"] == 1
     assert bed.catalog.checked
+
+
+def test_a_pass_ends_however_fast_clients_write_small_objects(
+    bed: Bed, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their rows, too, always come behind the walk."""
+    monkeypatch.setattr("sos.service.scrub._PAGE", 4)
+    log, numbers, ends = Log(), iter(range(1, 2000)), list[Any]()
+    with closing(CatalogStore.create(tmp_path_factory.mktemp("catalog"), formation())) as store:
+        run(store, log, create_bucket())
+
+        def peek(query: Callable[[Any], Any]) -> Any:
+            if len(ends) < 2:  # ahead of the walk, then as fast as it
+                run(
+                    store,
+                    log,
+                    *(put(f"first-{n}", inline_body(next(numbers), b"x")) for n in range(9)),
+                )
+            run(store, log, *(put(f"key-{n}", inline_body(next(numbers), b"x")) for n in range(5)))
+            with store.view() as view:
+                ends.append(query(view))
+            return ends[-1]
+
+        monkeypatch.setattr(bed.catalog, "peek", peek)
+        assert bed.run(bed.scrub.run_now(bed.reports.append))["last_pass_ms"]
 
 
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:

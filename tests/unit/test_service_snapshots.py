@@ -48,7 +48,7 @@ class FakeReader:
         self.refreshed += 1
         return False
 
-    def used_bytes(self) -> int:
+    def live_bytes(self) -> int:
         return len(COPY)
 
     def copy_snapshot(self, file: Path) -> None:

@@ -163,6 +163,25 @@ def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error:
     asyncio.run(run())
 
 
+def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P14: with millions of files it takes minutes."""
+    bed, turns = Bed(), asyncio.Semaphore(0)
+
+    async def unlink() -> None:
+        turns.release()
+
+    async def run() -> None:
+        task = asyncio.ensure_future(bed.upkeep.run())
+        for _ in range(3):
+            await asyncio.wait_for(turns.acquire(), 10)
+        task.cancel()
+
+    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
+    monkeypatch.setattr(bed.upkeep, "sweep", asyncio.Event().wait)
+    monkeypatch.setattr(bed.upkeep, "unlink_forgotten", unlink)
+    asyncio.run(run())
+
+
 def test_each_forgotten_blob_has_its_own_delay() -> None:
     """Design 9: what was forgotten later is unlinked later."""
     bed = Bed()
