@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from types import TracebackType
@@ -320,8 +321,9 @@ class BlobSink:
         self._close_files()
         if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
             return
-        if self._temporary and self._spool.disk.exists(self._temporary):
-            self._spool.disk.unlink(self._temporary)
+        if self._temporary:
+            with suppress(OSError):  # it is gone already, or the next start finds it
+                self._spool.disk.unlink(self._temporary)
 
 
 def _begun_error(error: OSError, path: str) -> Exception:

@@ -332,7 +332,7 @@ class NodeTransport:
         if connection.wanted is None and own_dial is not None:
             if self.identity.name > claim.name:
                 return Refusal(code=RefusalCode.CROSSING_CONNECTION)
-            own_dial.close(Ended("the other side dialed at the same time"))
+            own_dial.close(Ended("the other side dialed at the same time", by_design=True))
         self._boots.saw(claim.node, claim.boot)  # durable before this side agrees
         return None
 

@@ -24,7 +24,7 @@ from sos.prove.processes import child_pids, is_alive
 from tests.faults.points import armed
 from tests.unreached import Unreached
 
-__all__ = ["Cluster", "TestNode", "child_pids", "command_line", "free_ports", "is_alive"]
+__all__ = ["Cluster", "TestNode", "child_pids", "command_line", "free_ports", "is_alive", "rests_s"]
 
 Found = TypeVar("Found")
 REPOSITORY: Final = Path(__file__).parents[2]
@@ -47,6 +47,14 @@ def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -
     """
     first, _, last = os.environ.get("SOS_TEST_PORTS", "10000-32760").partition("-")
     return processes.free_ports(count, pairs=pairs, beside=beside, first=int(first), last=int(last))
+
+
+def rests_s() -> Iterator[float]:
+    """Between two looks at a condition: fifty questions a second take a third of a core from the nodes."""
+    rest_s = 0.02
+    while True:
+        yield rest_s
+        rest_s = min(rest_s * 1.2, 0.1)
 
 
 @dataclass(kw_only=True)
@@ -303,7 +311,7 @@ class Cluster:
     ) -> Found:
         """The first true value of ``condition``. Raises: Unreached with logs at the deadline."""
         end = time.monotonic() + deadline_s
-        rest_s = 0.02
+        rests = rests_s()
         while True:
             value = condition()
             if value:
@@ -314,9 +322,7 @@ class Cluster:
                     raise Unreached(f"{node.name} ended with {code}\n{node.log_tail()}")
             if time.monotonic() >= end:
                 raise Unreached(f"not within {deadline_s} s: {what}\n{self.describe()}")
-            time.sleep(rest_s)
-            # Fifty questions a second for the status take a third of a core from the nodes.
-            rest_s = min(rest_s * 1.2, 0.1)
+            time.sleep(next(rests))
 
     def wait_in_sync(self, *, deadline_s: float = 60.0) -> None:
         """Wait until the leader calls every member in sync."""

@@ -26,7 +26,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.views import View
 from sos.disk import SystemDisk
 from sos.errors import Corruption
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, rests_s
 from tests.load.client import Credentials, signed_head
 from tests.unreached import Unreached
 
@@ -301,7 +301,7 @@ def wait_in_sync(cluster: Cluster, node: TestNode, *, deadline_s: float = 60.0) 
 
 def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -> Found:
     """The first true value; lost connections count as not yet."""
-    end = time.monotonic() + deadline_s
+    end, rests = time.monotonic() + deadline_s, rests_s()
     while True:
         try:
             value = condition()
@@ -311,4 +311,4 @@ def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -
             return value
         if time.monotonic() >= end:
             raise Unreached(f"not within {deadline_s} s: {what}")
-        time.sleep(0.02)
+        time.sleep(next(rests))

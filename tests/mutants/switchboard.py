@@ -398,8 +398,8 @@ MUTANTS: Final = (
         "a copy of the catalog is installed without a sync",
         "P1 P22",
         "catalog/store.py",
-        "            sync_path(path / DATA_FILE)\n            _write_boundary(",
-        "            _write_boundary(",
+        "            sync_path(path / DATA_FILE)\n            if boundary:",
+        "            if boundary:",
         "crash/test_catalog_states.py::test_a_copy_is_durable_before_it_is_the_current_one",
         "sim/test_directed.py::test_power_goes_right_after_a_copy_of_the_catalog_was_installed",
         more=(  # nor by the gateway that fetched it

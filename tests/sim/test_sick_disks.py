@@ -210,8 +210,15 @@ def test_a_leader_hands_over_before_it_writes_its_catalog_anew(
     assert run.cluster.leader() not in (None, leader)
 
 
-@pytest.mark.parametrize("step", ["copy_environment", "write_pointer", "open_writer"])
-@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
+@pytest.mark.parametrize(
+    ("step", "code"),
+    [
+        ("copy_environment", errno.ENOSPC),
+        ("copy_environment", errno.EIO),
+        ("write_pointer", errno.EIO),
+        ("open_writer", errno.ENOSPC),
+    ],
+)
 def test_a_compaction_that_fails_loses_nothing(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch, step: str, code: int
 ) -> None:

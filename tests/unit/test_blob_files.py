@@ -730,6 +730,24 @@ def test_only_the_disk_speaks_against_a_copy(
     assert bed.run(bed.get(blob(1))) == body(3 * MIB)
 
 
+def test_a_half_written_blob_that_cannot_be_removed_is_left_to_the_next_start(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Fault 40: the error of its removal took the place of the one that ended the write, as a traceback."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    async def write() -> None:
+        async with bed.files.create(blob(1)) as sink:
+            await sink.write(body(2 * MIB))
+            monkeypatch.setattr(os, "unlink", refuse)
+            raise Unavailable("the sender went away")
+
+    with pytest.raises(Unavailable):
+        bed.run(write())
+
+
 def test_a_copy_that_found_no_descriptor_leaves_nothing(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,6 +32,7 @@ from sos.limits import (
     RESYNC_BUNDLE_BLOBS,
     RESYNC_PARALLEL,
 )
+from sos.link.protocol import NodeState
 from sos.service import puller as puller_module
 from sos.service import resync as module
 from sos.service.access import CatalogAccess
@@ -58,6 +59,7 @@ class FakeCatalog:
     owes: dict[BlobId, int] = field(default_factory=dict)
     reports: list[tuple[list[BlobId], list[BlobId]]] = field(default_factory=list)
     refuses_reports: bool = False
+    link: SimpleNamespace = field(default_factory=lambda: SimpleNamespace(state=NodeState(node=N2)))
 
     def name(self, *numbers: int, holders: tuple[NodeId, ...] = (N1,), size: int = SIZE) -> None:
         for number in numbers:
@@ -71,6 +73,9 @@ class FakeCatalog:
             )
             if N2 not in holders:
                 self.owes[blob(number)] = size
+
+    def is_owed(self, node: NodeId, name: BlobId) -> bool:
+        return node == N2 and name in self.owes
 
     # the access of a gateway
     def peek(self, query: Callable[[Any], Any]) -> Any:
