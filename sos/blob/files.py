@@ -9,7 +9,7 @@ import asyncio
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from heapq import merge
 from itertools import islice
 from typing import Final
@@ -276,10 +276,10 @@ class BlobFiles:
             try:
                 self._disk.rename(path, aside)
             except OSError as error:
-                if is_no_space(error):  # not even for a name, and only this gives some back
-                    self._unlink(path)
-                elif not isinstance(error, FileNotFoundError):
+                if not is_no_space(error) and not isinstance(error, FileNotFoundError):
                     raise write_error(error, aside) from error
+                # No room even for a name, or somebody removed that directory; else the blob is gone already.
+                self._unlink(path)
         if self._disk.exists(aside):
             self._unlink(aside)  # slow for a large file, so outside the lock
         return True
@@ -406,7 +406,8 @@ class BlobFiles:
         self._bulk.close()
         self._slow.close()
         self._scanning.close()
-        self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
+        with closing(self._lock), suppress(FileNotFoundError):  # somebody has made room
+            self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
 
 
 async def _handed_over(opening: asyncio.Future[OpenedFile]) -> OpenedFile:

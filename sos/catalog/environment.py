@@ -23,6 +23,7 @@ from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, SosError, Unavaila
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
+LmdbMemoryError = lmdb.MemoryError
 MapFullError = lmdb.MapFullError
 MapResizedError = lmdb.MapResizedError
 
@@ -122,8 +123,8 @@ def open_writer(directory: Path) -> Environment:
         )
     except lmdb.DiskError as error:  # a full disk is no damage
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
-    except LmdbError as error:  # nor is a shortage
-        _raise_numbered(error, directory, *SHORTAGE_ERRNOS)
+    except LmdbError as error:  # nor is a shortage, or a file that this process may not write
+        _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
         raise
     os.chmod(directory / DATA_FILE, 0o600)
     return environment

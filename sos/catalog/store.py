@@ -18,6 +18,7 @@ from sos.catalog.environment import (
     INCOMING,
     GrowthRoom,
     LmdbError,
+    LmdbMemoryError,
     begin,
     check_length,
     copy_environment,
@@ -36,7 +37,7 @@ from sos.catalog.environment import (
 from sos.catalog.model import FormationRecord
 from sos.catalog.records import State
 from sos.catalog.views import View, open_view
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, Corruption, FatalStop
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
 from sos.limits import DEDUPE_ENTRIES
@@ -193,6 +194,8 @@ class CatalogStore:
         self._is_failed = True
         try:
             yield
+        except LmdbMemoryError as error:
+            raise FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT) from error
         except (LmdbError, OSError) as error:
             is_damage = isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption)
             code = EXIT_DAMAGE if is_damage else EXIT_DISK

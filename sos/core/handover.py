@@ -78,11 +78,10 @@ class HandOver:
         is_due = own.is_full or (has_rested and (is_slow_for_long or is_old_for_long))
         if not is_due or now - self._asked_s < _TRY_AGAIN_S:
             return None
-        better = [one for one in successors if _is_better(one.disk, own)]
-        if not better:
-            return None
-        self._asked_s = now
-        return min(better, key=lambda one: (one.disk.sync_s or float("inf"), one.node)).node
+        heir = fastest([one for one in successors if _is_better(one.disk, own)])
+        if heir is not None:
+            self._asked_s = now
+        return heir
 
     def stepped_down(self) -> None:
         """This node leads no more."""
@@ -90,6 +89,13 @@ class HandOver:
         if now - self._asked_s < _TRY_AGAIN_S:
             self._done_s = now
         self._slow_since_s = self._old_since_s = None
+
+
+def fastest(successors: Sequence[Successor]) -> NodeId | None:
+    """The one whose disk syncs fastest; None if there is none."""
+    if not successors:
+        return None
+    return min(successors, key=lambda one: (one.disk.sync_s or float("inf"), one.node)).node
 
 
 def _is_better(other: DiskReport, own: DiskReport) -> bool:

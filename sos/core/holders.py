@@ -67,6 +67,8 @@ class HolderReports:
         self._answers.append(answered)
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._send_all())
+            # A bug or damage reaches the loop's handler, which stops the process.
+            self._task.add_done_callback(lambda task: task.cancelled() or task.result())
 
     async def _send_all(self) -> None:
         waiting: list[Answered] = []
@@ -91,19 +93,8 @@ class HolderReports:
         """Why the report is not, or not certainly, in the catalog; None: it is. What may be missing there is kept."""
         if not batch:
             return None
-        if (last := self._last_sequence()) > self._sequence:
-            # A directory from a backup counts its starts again: go on as a start after the one that reported last.
-            self._sequence = ((last >> _COUNTER_BITS) + 1) << _COUNTER_BITS
-        self._sequence += 1
-        lost = tuple(blob for blob, has in batch.items() if not has)
-        command = ReportHolders(
-            node=self._node,
-            sequence=self._sequence,
-            gained=tuple(blob for blob, has in batch.items() if has),
-            lost=lost,
-            owes_lost=not self._are_counted(lost),
-        )
         try:
+            command = self._command(batch)
             try:
                 result = await self._propose(command)
             except NotYet as error:
@@ -125,3 +116,18 @@ class HolderReports:
         for blob, has in batch.items():
             self._news.setdefault(blob, has)
         return why
+
+    def _command(self, batch: dict[BlobId, bool]) -> ReportHolders:
+        """Raises: Unavailable."""
+        if (last := self._last_sequence()) > self._sequence:
+            # A directory from a backup counts its starts again: go on as a start after the one that reported last.
+            self._sequence = ((last >> _COUNTER_BITS) + 1) << _COUNTER_BITS
+        self._sequence += 1
+        lost = tuple(blob for blob, has in batch.items() if not has)
+        return ReportHolders(
+            node=self._node,
+            sequence=self._sequence,
+            gained=tuple(blob for blob, has in batch.items() if has),
+            lost=lost,
+            owes_lost=not self._are_counted(lost),
+        )

@@ -14,7 +14,7 @@ from sos.core import messages, table
 from sos.core.catchup import MemberView
 from sos.core.floor import FloorSamples
 from sos.core.gossip import check_digests, who_differs
-from sos.core.handover import DiskReport, HandOver, Successor
+from sos.core.handover import DiskReport, HandOver, Successor, fastest
 from sos.core.messages import NodeReport
 from sos.core.risk import Copies
 from sos.core.stopped import StoppedReaders
@@ -147,10 +147,12 @@ class Rounds:
         node = self._member
         if not node.raft.is_leader:
             return False
-        heirs = self._successors(
-            [view for view in table.member_views(node) if not view.is_disk_low]
-        )
-        return bool(heirs) and node.raft.transfer_leadership(heirs[0].node)
+        views = [view for view in table.member_views(node) if not view.is_disk_low]
+        heir = fastest([one for one in self._successors(views) if not one.disk.is_old])
+        if heir is None or not node.raft.transfer_leadership(heir):
+            return False
+        log.info("core.leader.hands_over", to=heir, why="it writes its catalog anew")
+        return True
 
     def _successors(self, views: list[MemberView]) -> list[Successor]:
         node = self._member

@@ -37,6 +37,7 @@ from sos.errors import (
     Corruption,
     MadeByNewer,
     StartRefused,
+    Unavailable,
     is_shortage,
 )
 from sos.lifeline import die_with_parent
@@ -205,6 +206,9 @@ def _probe_and_exit(path: str, writing: int, parent: int) -> NoReturn:
     except MadeByNewer as error:
         code = error.exit_code
         os.write(writing, str(error).encode()[:_PROBE_BYTES])
+    except (MemoryError, Unavailable):  # the latter: LMDB's own lack of memory, or of slots
+        code = EXIT_SHORT
+        os.write(writing, b"there is too little memory")
     except (Corruption, OSError, LmdbError) as error:
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
             # A full or failing disk says nothing of what is on it.

@@ -56,9 +56,10 @@ def write_file(
 
 def read_file(disk: Disk, path: str) -> bytes | None:
     """The whole file, None if there is none. Raises: OSError."""
-    if not disk.exists(path):
+    try:  # not ``exists``: that says no, too, where this process may not look
+        file = disk.open(path)
+    except (FileNotFoundError, NotADirectoryError):
         return None
-    file = disk.open(path)
     try:
         return file.pread(file.size(), 0)
     finally:

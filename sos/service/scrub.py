@@ -18,7 +18,7 @@ from sos.blob.checking import SLICE_BYTES, Checked, Expected, State, groups, not
 from sos.blob.reading import Unreadable
 from sos.catalog import keys
 from sos.catalog.model import BlobId, BlobRecord
-from sos.errors import Corruption, Unavailable
+from sos.errors import Corruption, DiskFull, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     SCRUB_FILE_BYTES_MIN,
@@ -317,10 +317,18 @@ class Scrub:
             position.blobs_done += 1
             position.bytes_done += one.expected.size_bytes
             if one.state is State.UNREADABLE:
-                position.unreadable += 1
-                self._seldom.warning("scrub.replica.unreadable", "", why=one.why)
-            elif one.state is not State.SOUND and await self._lost(one):
-                position.found += 1
+                self._unreadable(position, one.why)
+            elif one.state is not State.SOUND:
+                try:
+                    is_lost = await self._lost(one)
+                except DiskFull as error:
+                    self._unreadable(position, f"{one.why}; it cannot be put away: {error}")
+                else:
+                    position.found += is_lost
+
+    def _unreadable(self, position: Position, why: str) -> None:
+        position.unreadable += 1
+        self._seldom.warning("scrub.replica.unreadable", "", why=why)
 
     async def _lost(self, checked: Checked) -> bool:
         """Put a bad copy away and report it; False when it turns out that nothing is lost."""
@@ -405,8 +413,10 @@ class Scrub:
                     await self._damaged.find_names()
                     named_at = self._clock.monotonic()
                 report(self.values())
-            except Unavailable as error:
+            except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))
+            except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, damage must still be told
+                log.error("scrub.watch.failed", exc_info=True)
             await asyncio.sleep(_LOOK_S)
 
     async def _tell(self, report: Report) -> None:

@@ -148,7 +148,9 @@ class SnapshotServer:
         log.info("snapshot.copy.started", member=member)
         part = path.with_name(path.name + _PART)
         try:
-            _check_space(self._directory, self._reader.live_bytes() + self._floor_bytes)
+            _check_space(
+                self._directory, self._reader.live_bytes() + self._floor_bytes, whose="its"
+            )
             await asyncio.to_thread(self._reader.copy_snapshot, part)
             hit("snapshot.before_rename")
             part.rename(path)
@@ -282,14 +284,14 @@ def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalSt
         on_fatal(FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK))
 
 
-def _check_space(directory: Path, needed_bytes: int) -> None:
+def _check_space(directory: Path, needed_bytes: int, *, whose: str = "this node's") -> None:
     """Copies must not take the room of journal and catalog; new writes are refused long before.
 
     Not more than that: a member without a catalog heals nobody's disk, and waits for this one. Raises: Unavailable.
     """
     if (lacking := needed_bytes - free_bytes(directory)) > 0:
         raise _NoRoom(
-            f"the disk has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
+            f"{whose} disk has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
         )
 
 

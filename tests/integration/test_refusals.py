@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_SHORT
+from sos.errors import EXIT_DISK, EXIT_SHORT
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from tests.compat.raw import Credentials, RawClient
 from tests.compat.tls import make_certificate
@@ -361,6 +361,31 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
         assert node.process.wait(timeout=30) == EXIT_SHORT
         assert "Traceback" not in node.log_path.read_text()
         node.process, node.prefix = None, ()
+        alone.start()
+        check_all(alone, {"kept": LARGE})
+
+
+def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> None:
+    """As after a restore that left a part to another owner: a member would have come back empty for it."""
+    with Cluster(tmp_path, count=1) as alone:
+        alone.start()
+        (node,) = alone.nodes
+        make_bucket(node)
+        put_ok(node, "kept", LARGE)
+        assert alone.stop_node(node) == 0
+        if os.geteuid() == 0:
+            node.prefix = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
+
+        for part in (node.data / "blobs", node.data / "catalog" / "1" / "data.mdb"):
+            mode = part.stat().st_mode
+            part.chmod(0)
+            alone.start_node(node)
+            assert node.process is not None
+            assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
+            assert "Permission denied" in node.log_tail(3)
+            node.process = None
+            part.chmod(mode)
+
         alone.start()
         check_all(alone, {"kept": LARGE})
 

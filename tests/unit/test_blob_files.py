@@ -560,6 +560,18 @@ def test_pins(tmp_path: Path) -> None:
     assert bed.run(bed.files.drop(blob(1)))
 
 
+def test_a_blob_is_dropped_although_the_temporary_directory_is_gone(tmp_path: Path) -> None:
+    """Scenario 38: an operator has made room there; after that no delete made any."""
+    bed = Bed(tmp_path)
+    bed.run(bed.put(blob(1), b"bytes"))
+    shutil.rmtree(tmp_path / TEMPORARY)
+
+    assert bed.run(bed.files.drop(blob(1)))
+
+    assert not bed.file(blob(1)).exists()
+    bed.files.close()
+
+
 def test_without_descriptors_nothing_is_pinned_or_dropped(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -25,7 +25,15 @@ from sos.catalog.reader import CatalogReader, ViewBehind
 from sos.catalog.store import CatalogStore, verify_snapshot
 from sos.catalog.views import View
 from sos.core.stopped import StoppedReaders
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop, Unavailable
+from sos.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_SHORT,
+    Corruption,
+    FatalStop,
+    Unavailable,
+)
 from sos.packing import pack
 from tests.faults import tmpfs
 from tests.faults.capabilities import needs
@@ -674,6 +682,22 @@ def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
     CatalogStore.open(path).close()
 
     assert list(path.glob("incoming/*")) == []
+
+
+def test_a_commit_without_memory_blames_no_disk(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: after two ends with 74 a node refuses to start."""
+
+    def refuse(_: object) -> None:
+        raise lmdb.MemoryError("mdb_txn_commit: Cannot allocate memory")
+
+    with closing(CatalogStore.create(path, formation())) as store:
+        monkeypatch.setattr("sos.catalog.batch.Batch.commit", refuse)
+        with pytest.raises(FatalStop) as stopped:
+            run(store, Log(), create_bucket())
+
+    assert stopped.value.exit_code == EXIT_SHORT
 
 
 def test_a_copy_needs_no_room_for_free_pages(tmp_path: Path, path: Path) -> None:

@@ -396,6 +396,35 @@ def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> Non
     _with_loop(test)
 
 
+def test_a_report_is_made_after_a_look_at_the_catalog_has_failed() -> None:
+    """Scenario 45: the task that sends them ended unseen, and no lost copy was told again."""
+
+    async def test() -> None:
+        troubles, told = [Unavailable("catalog: no memory")], asyncio.Queue[Command]()
+
+        def last_sequence() -> int:
+            if troubles:
+                raise troubles.pop()
+            return 0
+
+        async def propose(command: Command) -> Result:
+            told.put_nowait(command)
+            return Done()
+
+        reports = HolderReports(
+            propose,
+            node=N1,
+            boot=1,
+            are_counted=_all_counted,
+            on_doubt=lambda: None,
+            last_sequence=last_sequence,
+        )
+        reports.add((), [BlobId(bytes(16))], lambda _: None)
+        assert isinstance(await asyncio.wait_for(told.get(), 5), ReportHolders)
+
+    _with_loop(test)
+
+
 def test_what_cannot_be_kept_is_left_to_the_full_comparison() -> None:
     """Bounded memory: then the leader is told to compare, and never that all is well."""
 

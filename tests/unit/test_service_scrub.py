@@ -427,6 +427,24 @@ def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
     assert bed.lost == [blob(3)]
 
 
+def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenarios 38, 47: each pass ended there without a word, and nothing behind it was read again."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    for number in (1, 2):
+        bed.run(bed.store(number, 20 * KIB))
+    _flip(bed.path(1), 5)
+    monkeypatch.setattr(os, "rename", refuse)
+
+    values = bed.run(bed.scrub.run_now(bed.reports.append))
+
+    assert (values["last_blobs"], values["last_unreadable"]) == (2, 1)
+
+
 def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -> None:
     """The next pass is a day away, and the restart would seem to have mended it."""
     bed.run(bed.store(1, 20 * KIB))
