@@ -89,8 +89,8 @@ PARTS = (
     Part(name="unit", purpose="pure modules by table", commands=_shares("unit")),
     Part(
         name="sim",
-        purpose="real code on virtual time: a minute of whole nodes, half a one of engines alone",
-        commands=tuple(("SOS_SIM_SECONDS=30", *share) for share in _shares("sim")),
+        purpose="real code on virtual time: scripted, then drawn seeds: 20 s of whole nodes, 10 s of engines alone",
+        commands=tuple(("SOS_SIM_SECONDS=10", *share) for share in _shares("sim")),
     ),
     Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 12), mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),

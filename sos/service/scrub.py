@@ -415,8 +415,8 @@ class Scrub:
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))
-            except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, damage must still be told
-                log.error("scrub.watch.failed", exc_info=True)
+            except (MemoryError, RuntimeError) as error:  # the latter: no thread could be started
+                log.error("scrub.unseen", why=repr(error))
             await asyncio.sleep(_LOOK_S)
 
     async def _tell(self, report: Report) -> None:

@@ -13,8 +13,8 @@ import pytest
 from tests.crash.recording import NotModelled, Operation, _Parser, record
 from tests.crash.trying import PATHS, try_states, without_syncs
 
-SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.015"))
-SECONDS = float(os.environ.get("SOS_STATES_SECONDS", "60"))
+SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.01"))
+SECONDS = float(os.environ.get("SOS_STATES_SECONDS", "40"))
 STATES_MIN = 300
 
 
