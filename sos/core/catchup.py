@@ -29,9 +29,8 @@ _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 # The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
 _RATE_S: Final = 30.0
 _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
-_LONG_JOB_S: Final = (
-    30.0  # from then on it leaves its turn to others: it may take days, and yields to clients
-)
+# From then on a job leaves its turn to others: it may take days, and yields to clients.
+_LONG_JOB_S: Final = 30.0
 _LOOKS: Final = 32  # that are remembered: more than those of ``_IN_SYNC_OWED_S``
 
 
