@@ -14,7 +14,6 @@ from sos.catalog.environment import (
     meaning_of,
     open_reader,
     read_pointer,
-    used_bytes,
 )
 from sos.catalog.views import View, open_view
 from sos.errors import SosError
@@ -73,10 +72,6 @@ class CatalogReader:
         opened only once in a process. Raises: FileExistsError, LmdbError, OSError.
         """
         copy_environment(self._environment, Path(file))
-
-    def used_bytes(self) -> int:
-        """How long the file is at least."""
-        return used_bytes(self._environment)
 
     def live_bytes(self) -> int:
         """What a copy takes."""

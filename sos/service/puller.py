@@ -270,9 +270,8 @@ class Puller:
         gone = set(await self._files.absent([blob for blob in gained if blob in named]))
         told = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
         lost = [blob for blob, is_here in told if not is_here]
-        if (
-            not self._files.has_room()
-        ):  # it fails for the same ones each time, and entries take its last room
+        # Without room it fails for the same ones each time, and entries would take the rest of it.
+        if lost and not self._files.has_room():
             node = self._access.link.state.node
             lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
         hit("resync.before_report")

@@ -21,9 +21,8 @@ class Position:
 
     is_in_catalog: bool = False  # behind all blobs: ``after`` is a database key
     after: bytes = b""
-    table_end: bytes = (
-        b""  # of the table that ``after`` is in, when the pass came there; not remembered
-    )
+    # Of the table that ``after`` is in, when the pass came there; not remembered.
+    table_end: bytes = b""
     blobs_done: int = 0
     bytes_done: int = 0
     found: int = 0

@@ -13,6 +13,7 @@ from typing import Final
 
 import pytest
 
+from sos.catalog.environment import used_bytes
 from sos.catalog.reader import CatalogReader
 from sos.link.protocol import Kind
 from tests.faults.gates import arm, gate_of, restart
@@ -49,7 +50,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def _catalog_bytes(node: TestNode) -> int:
     with closing(CatalogReader(node.data / "catalog")) as reader:
-        return reader.used_bytes()
+        return used_bytes(reader._environment)
 
 
 def _growth_by_overwrites(node: TestNode) -> int:

@@ -339,17 +339,23 @@ def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -
         assert node.children()["core"] == before["core"]
 
 
+def _stopped_with_an_object(alone: Cluster) -> TestNode:
+    """The only node, after it has stored "kept"."""
+    alone.start()
+    (node,) = alone.nodes
+    make_bucket(node)
+    put_ok(node, "kept", LARGE)
+    assert alone.stop_node(node) == 0
+    return node
+
+
 @pytest.mark.parametrize(
     "shortage", ["address space", pytest.param("killed", marks=needs("strace"))]
 )
 def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, shortage: str) -> None:
     """Scenario 45: the catalog cannot be mapped, or the kernel kills the child that reads it first."""
     with Cluster(tmp_path, count=1) as alone:
-        alone.start()
-        (node,) = alone.nodes
-        make_bucket(node)
-        put_ok(node, "kept", LARGE)
-        assert alone.stop_node(node) == 0
+        node = _stopped_with_an_object(alone)
         node.prefix = ("prlimit", f"--as={16 << 30}")
         if shortage == "killed":
             only = ("-P", f"{node.data}/catalog/1/data.mdb", "-o", os.devnull)
@@ -368,11 +374,7 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
 def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> None:
     """As after a restore that left a part to another owner: a member would have come back empty for it."""
     with Cluster(tmp_path, count=1) as alone:
-        alone.start()
-        (node,) = alone.nodes
-        make_bucket(node)
-        put_ok(node, "kept", LARGE)
-        assert alone.stop_node(node) == 0
+        node = _stopped_with_an_object(alone)
         if os.geteuid() == 0:
             node.prefix = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
 

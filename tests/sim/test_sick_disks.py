@@ -144,10 +144,13 @@ def test_below_the_reserve_only_new_writes_are_refused(
     assert [machine.life for machine in machines] == lives
 
 
-def _store_and_delete(run: Run, *, kept: int) -> None:
-    """A MiB of small objects leaves its pages free; ``kept`` more stay."""
+def _store_small(run: Run, *, kept: int) -> None:
+    """A MiB of small objects for ``_delete_small``, and ``kept`` more."""
     for number in range(kept + 64):
         run.put(f"small-{number}", _INLINE_BYTES)
+
+
+def _delete_small(run: Run) -> None:
     for number in range(64):
         run.delete(f"small-{number}")
 
@@ -155,13 +158,11 @@ def _store_and_delete(run: Run, *, kept: int) -> None:
 def _low_after_deletes(run: Run, free_bytes: dict[str, int], *, kept: int) -> None:
     """Small objects took every disk below its reserve; a MiB of them is deleted, and ``kept`` stay."""
     run.roles()
-    for number in range(kept + 64):
-        run.put(f"small-{number}", _INLINE_BYTES)
+    _store_small(run, kept=kept)
     free_bytes |= dict.fromkeys(run.cluster.machines, 768 * KIB)
     run.cluster.world.run_for(2.0)
     assert isinstance(run.put("refused", 100), StorageFull)
-    for number in range(64):
-        run.delete(f"small-{number}")
+    _delete_small(run)
     run.cluster.world.run_for(5.0)
 
 
@@ -202,7 +203,8 @@ def test_a_leader_hands_over_before_it_writes_its_catalog_anew(
 ) -> None:
     """Writes through all nodes would wait for it."""
     leader, _, run.asked = run.roles()
-    _store_and_delete(run, kept=2)
+    _store_small(run, kept=2)
+    _delete_small(run)
 
     free_bytes[leader.name] = 768 * KIB
 
@@ -224,7 +226,8 @@ def test_a_compaction_that_fails_loses_nothing(
 ) -> None:
     """P1, P19: the node goes on with the catalog that a start would open, or ends; the copy does not stay."""
     _, low, run.asked = run.roles()
-    _store_and_delete(run, kept=2)
+    _store_small(run, kept=2)
+    _delete_small(run)
     real, failed = getattr(catalog_store, step), []
 
     def failing(*arguments: Any) -> Any:

@@ -18,7 +18,7 @@ from sos.catalog import keys
 from sos.catalog.answers import ForgottenBlob, MemberList, OwedBlob, Rejection
 from sos.catalog.codec import decode_result, encode_command, encode_entry, encode_members
 from sos.catalog.commands import Command, CreateBucket, Operation, ReportHolders
-from sos.catalog.environment import READERS_MAX, read_pointer
+from sos.catalog.environment import READERS_MAX, read_pointer, used_bytes
 from sos.catalog.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader, ViewBehind
@@ -711,7 +711,12 @@ def test_a_copy_needs_no_room_for_free_pages(tmp_path: Path, path: Path) -> None
     with closing(CatalogReader(path)) as reader:
         reader.copy_snapshot(tmp_path / "copy")
         size_bytes = (tmp_path / "copy").stat().st_size
-        assert size_bytes - 16 * 1024 <= reader.live_bytes() <= size_bytes < reader.used_bytes() / 4
+        assert (
+            size_bytes - 16 * 1024
+            <= reader.live_bytes()
+            <= size_bytes
+            < used_bytes(reader._environment) / 4
+        )
 
 
 def test_the_generation_that_is_being_installed_is_no_old_one(path: Path) -> None:

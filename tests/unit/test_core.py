@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -264,14 +264,7 @@ def test_reports_of_holders_rise_in_sequence_and_the_newest_word_counts() -> Non
                 raise OutcomeUnknown("?")
             return Done()
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=3,
-            are_counted=_all_counted,
-            on_doubt=_no_doubt,
-            last_sequence=int,
-        )
+        reports = _reports(propose, boot=3)
         blobs = [BlobId(bytes([number]) * 16) for number in range(3)]
         answers: list[bool] = []
         reports.add((blobs[0], blobs[1]), (), answers.append)
@@ -303,14 +296,7 @@ def test_reports_of_a_directory_from_a_backup_count() -> None:
             counted.extend(command.lost if command.sequence > last else ())
             return Done(existed=command.sequence > last)
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=5,
-            are_counted=_all_counted,
-            on_doubt=_no_doubt,
-            last_sequence=lambda: known[0],
-        )
+        reports = _reports(propose, boot=5, last_sequence=lambda: known[0])
         reports.add((), (BlobId(bytes(16)),), answers.append)
         await _until(lambda: bool(counted))
 
@@ -337,14 +323,7 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
                 raise NotYet("an old member")
             return Done()
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=1,
-            are_counted=lambda blobs: not blobs,
-            on_doubt=_no_doubt,
-            last_sequence=int,
-        )
+        reports = _reports(propose, are_counted=lambda blobs: not blobs)
         reports.add((), (BlobId(bytes(16)),), answers.append)
         await _until(lambda: len(answers) == 1)
         reports.add((BlobId(bytes([1]) * 16),), (), answers.append)
@@ -358,6 +337,24 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
 
 def _no_doubt() -> None:
     raise AssertionError("nothing was left out")
+
+
+def _reports(
+    propose: Callable[[Command], Awaitable[Result]],
+    *,
+    boot: int = 1,
+    are_counted: Callable[[Sequence[BlobId]], bool] = _all_counted,
+    on_doubt: Callable[[], None] = _no_doubt,
+    last_sequence: Callable[[], int] = int,
+) -> HolderReports:
+    return HolderReports(
+        propose,
+        node=N1,
+        boot=boot,
+        are_counted=are_counted,
+        on_doubt=on_doubt,
+        last_sequence=last_sequence,
+    )
 
 
 @pytest.mark.parametrize("failure", [OutcomeUnknown("?"), Unavailable("no leader")])
@@ -377,14 +374,7 @@ def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> Non
                 raise failure
             return Done()
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=1,
-            are_counted=_all_counted,
-            on_doubt=_no_doubt,
-            last_sequence=int,
-        )
+        reports = _reports(propose)
         reports.add((), (blobs[0], blobs[1]), answers.append)
         await _until(lambda: len(answers) == 2)
 
@@ -411,14 +401,7 @@ def test_a_report_is_made_after_a_look_at_the_catalog_has_failed() -> None:
             told.put_nowait(command)
             return Done()
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=1,
-            are_counted=_all_counted,
-            on_doubt=lambda: None,
-            last_sequence=last_sequence,
-        )
+        reports = _reports(propose, last_sequence=last_sequence)
         reports.add((), [BlobId(bytes(16))], lambda _: None)
         assert isinstance(await asyncio.wait_for(told.get(), 5), ReportHolders)
 
@@ -435,14 +418,7 @@ def test_what_cannot_be_kept_is_left_to_the_full_comparison() -> None:
         async def propose(command: Command) -> Result:
             raise Unavailable("no leader")
 
-        reports = HolderReports(
-            propose,
-            node=N1,
-            boot=1,
-            are_counted=_all_counted,
-            on_doubt=lambda: doubts.append(1),
-            last_sequence=int,
-        )
+        reports = _reports(propose, on_doubt=lambda: doubts.append(1))
         many = [BlobId(number.to_bytes(16, "big")) for number in range(150_000)]
         reports.add((), many, answers.append)
         assert not doubts

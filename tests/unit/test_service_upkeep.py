@@ -116,6 +116,13 @@ class Bed:
             has_only_copy=lambda: self.has_only_copy,
         )
 
+    async def run_until(self, turns: asyncio.Semaphore, count: int) -> None:
+        """Its loops, until they have released ``turns`` so often."""
+        task = asyncio.ensure_future(self.upkeep.run())
+        for _ in range(count):
+            await asyncio.wait_for(turns.acquire(), 10)
+        task.cancel()
+
     def unlink(self) -> None:
         asyncio.run(self.upkeep.unlink_forgotten())
 
@@ -152,15 +159,9 @@ def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error:
         turns.release()
         raise error
 
-    async def run() -> None:
-        task = asyncio.ensure_future(bed.upkeep.run())
-        for _ in range(2):
-            await asyncio.wait_for(turns.acquire(), 10)
-        task.cancel()
-
     monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
     monkeypatch.setattr(bed.upkeep, "sweep", short)
-    asyncio.run(run())
+    asyncio.run(bed.run_until(turns, 2))
 
 
 def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,16 +171,10 @@ def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> 
     async def unlink() -> None:
         turns.release()
 
-    async def run() -> None:
-        task = asyncio.ensure_future(bed.upkeep.run())
-        for _ in range(3):
-            await asyncio.wait_for(turns.acquire(), 10)
-        task.cancel()
-
     monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
     monkeypatch.setattr(bed.upkeep, "sweep", asyncio.Event().wait)
     monkeypatch.setattr(bed.upkeep, "unlink_forgotten", unlink)
-    asyncio.run(run())
+    asyncio.run(bed.run_until(turns, 3))
 
 
 def test_each_forgotten_blob_has_its_own_delay() -> None:
