@@ -26,7 +26,8 @@ def note_disk_error(config: Config, now_ms: int) -> None:
     """The node has ended with 74. A full disk or a file of another user ends it so as well, and says nothing against the disk."""
     note = _path(config)
     with suppress(OSError):
-        if free_bytes(note.parent) < disk_sizes(config).floor or _is_shut_out(config):
+        is_shut_out = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
+        if is_shut_out or free_bytes(note.parent) < disk_sizes(config).floor:
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)
@@ -47,10 +48,10 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
         )
 
 
-def _is_shut_out(config: Config) -> bool:
-    """Whether this user may not use something that a start opens. Raises: OSError."""
-    paths = (path for pattern in _OPENED for path in Path(config.node.data).glob(pattern))
-    return not all(os.access(path, os.R_OK | os.W_OK) for path in paths)
+def shut_out_of(data: Path, mode: int) -> Path | None:
+    """Something that a start opens, and this user may not use in ``mode`` of ``os.access``. Raises: OSError."""
+    paths = (path for pattern in _OPENED for path in data.glob(pattern))
+    return next((path for path in paths if not os.access(path, mode)), None)
 
 
 def _path(config: Config) -> Path:

@@ -19,6 +19,7 @@ SHORTAGE_ERRNOS: Final = {
     errno.ENFILE: "file descriptors",
     errno.ENOMEM: "memory",
 }
+_NO_THREAD: Final = "can't start new thread"  # CPython has no type for it
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"
@@ -65,6 +66,10 @@ class StorageFull(Unavailable):
     """Disks are full or nearly so. Nothing counts as stored."""
 
 
+class Shortage(Unavailable):
+    """A library lacks memory, descriptors or slots: that says nothing of what it was to read."""
+
+
 class NotYet(Unavailable):
     """Some node of the cluster runs a release that does not know this operation: nothing was proposed."""
 
@@ -102,12 +107,13 @@ class FatalStop(SosError):
 
 
 def is_shortage(error: BaseException | None) -> bool:
-    """Whether ``error``, or what caused it, is a lack of descriptors or memory: no disk and no bug is to blame."""
+    """Whether ``error``, or what caused it, is a lack of descriptors, memory or threads: no disk and no bug is to blame."""
     seen: set[int] = set()  # ``raise error from error`` makes one its own cause
     while error is not None and id(error) not in seen:
         seen.add(id(error))
         is_told = isinstance(error, OSError) and error.errno in SHORTAGE_ERRNOS
-        if is_told or isinstance(error, MemoryError):
+        is_thread = isinstance(error, RuntimeError) and str(error) == _NO_THREAD
+        if is_told or is_thread or isinstance(error, MemoryError | Shortage):
             return True
         error = error.__cause__
     return False

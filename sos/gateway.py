@@ -77,6 +77,7 @@ from sos.service.scrub_memory import ScrubMemory
 from sos.service.snapshots import SnapshotFetcher, SnapshotServer, verify_in_child
 from sos.service.storing import BodyStore
 from sos.service.upkeep import Upkeep
+from sos.siblings import Siblings
 from sos.telemetry import Metrics, log
 from sos.tls import Certificate
 
@@ -270,12 +271,14 @@ async def open_gateway(
     data = Path(config.node.data)
     reader = _open_reader(data / "catalog", link, edges)
     stack.callback(reader.close)
-    courtesy = Courtesy(edges.clock)
+    siblings = Siblings(inheritance.siblings, inheritance.gateway)
+    stack.callback(siblings.close)
+    courtesy = Courtesy(edges.clock, siblings=siblings)
     access = CatalogAccess(link, reader, courtesy=courtesy)
     link.on_state(access.follow_generation)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
-    files = await _open_files(inheritance, f"{data}/blobs", edges)
+    files = await _open_files(inheritance, f"{data}/blobs", edges, siblings)
     stack.callback(files.close)
     # A cluster of one has no peers and may have no key: a key that nobody knows admits nobody.
     key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
@@ -305,6 +308,7 @@ async def open_gateway(
         reader=reader,
         clock=edges.clock,
         courtesy=courtesy,
+        siblings=siblings,
         on_fatal=edges.die,
     )
     snapshots.serve(peer_server)
@@ -351,12 +355,16 @@ def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader
         raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
 
 
-async def _open_files(inheritance: Inheritance, directory: str, edges: Edges) -> BlobFiles:
+async def _open_files(
+    inheritance: Inheritance, directory: str, edges: Edges, siblings: Siblings
+) -> BlobFiles:
     """The blob directory; gateway 0 makes what is missing of it at the first start."""
     if inheritance.gateway == 0:
         prepare_directories(directory, edges.disk)
     while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process makes it
         await asyncio.sleep(_PREPARE_POLL_S)
+    if inheritance.gateway != 0:
+        edges.disk.fsync_directory(directory)  # gateway 0 may not have come so far
     files = BlobFiles(
         directory,
         on_fatal=edges.die,
@@ -364,6 +372,7 @@ async def _open_files(inheritance: Inheritance, directory: str, edges: Edges) ->
         clock=edges.clock,
         ids=edges.ids,
         reserve_bytes=disk_sizes(inheritance.config).reserve,
+        siblings=siblings,
     )
     await files.remove_leftovers()
     if inheritance.gateway == 0:

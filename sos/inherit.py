@@ -22,17 +22,23 @@ class Inheritance:
 
     ``sockets`` by role: "node" and "admin" for a core, "s3" and "blob" for a gateway. ``link_token``: the
     core takes only gateways that show it, so that one of another supervisor over the same directory,
-    whose core is about to be refused, is not served.
+    whose core is about to be refused, is not served. ``siblings``: see ``sos.siblings``; only for one of several gateways.
     """
 
     config: Config
     gateway: int
     link_token: str
     sockets: dict[str, socket.socket]
+    siblings: int | None = None
 
 
 def prepare(
-    config: Config, *, gateway: int, sockets: Mapping[str, socket.socket], link_token: str
+    config: Config,
+    *,
+    gateway: int,
+    sockets: Mapping[str, socket.socket],
+    link_token: str,
+    siblings: int | None = None,
 ) -> tuple[int, list[int]]:
     """A descriptor to name on the child's command line, and all descriptors to pass to it.
 
@@ -45,11 +51,12 @@ def prepare(
         "gateway": gateway,
         "link_token": link_token,
         "sockets": descriptors,
+        "siblings": siblings,
         "parent": os.getpid(),
     }
     memory = os.memfd_create("sos-inheritance", 0)
     os.write(memory, json.dumps(document).encode())
-    return memory, [memory, *descriptors.values()]
+    return memory, [memory, *descriptors.values(), *([] if siblings is None else [siblings])]
 
 
 def receive(arguments: list[str]) -> Inheritance:
@@ -67,6 +74,7 @@ def receive(arguments: list[str]) -> Inheritance:
         gateway=document["gateway"],
         link_token=document["link_token"],
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
+        siblings=document.get("siblings"),
     )
 
 

@@ -23,9 +23,12 @@ from sos.errors import StartRefused
 from sos.fork import Process, can_fork, fork_main
 from sos.inherit import prepare
 from sos.limits import LISTEN_BACKLOG
+from sos.raft.identity import PARTS
+from sos.siblings import new_memory
 
 _LAST_SELF_S: Final = 5.0
 _BIND_AGAIN_S: Final = 0.05
+_OWN_NAME_IP: Final = "127.0.1.1"  # Debian gives it to the name of the machine
 _PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
 _GATEWAY_PORTS: Final = ("s3", "blob")
 _MAIN_MODULES: Final = {"sos.core": "sos.core.__main__", "sos.gateway": "sos.gateway"}
@@ -70,6 +73,7 @@ class SystemLauncher:
         self._flags = flags
         self._sockets: dict[str, socket.socket] = {}
         self._link_token = ""
+        self._siblings: int | None = None
         self._is_new = False  # the data directory
 
     def open(self) -> None:
@@ -88,6 +92,7 @@ class SystemLauncher:
                 self._sockets[role] = open_listener(
                     address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
                 )
+            _check_reachable(config, self._sockets["node"])
             self._is_new = prepare_directory(config.node.data)
         except StartRefused:
             self.close()
@@ -98,7 +103,9 @@ class SystemLauncher:
         return self._start("sos.core", 0, ("node", "admin"))
 
     def start_gateway(self, number: int) -> Process:
-        return self._start("sos.gateway", number, _GATEWAY_PORTS)
+        if self._siblings is None and self._config.node.gateways > 1:
+            self._siblings = new_memory(self._config.node.gateways)
+        return self._start("sos.gateway", number, _GATEWAY_PORTS, self._siblings)
 
     def refuse_clients(self) -> None:
         for role in _GATEWAY_PORTS:
@@ -108,16 +115,25 @@ class SystemLauncher:
         for listener in self._sockets.values():
             listener.close()
         self._sockets.clear()
+        if self._siblings is not None:
+            os.close(self._siblings)
+            self._siblings = None
 
     def remove_new_directory(self) -> None:
         if self._is_new:
             with suppress(OSError):  # something is in it: it stays
                 os.rmdir(self._config.node.data)
 
-    def _start(self, module: str, gateway: int, roles: Sequence[str]) -> Process:
+    def _start(
+        self, module: str, gateway: int, roles: Sequence[str], siblings: int | None = None
+    ) -> Process:
         sockets = {role: self._sockets[role] for role in roles}
         memory, descriptors = prepare(
-            self._config, gateway=gateway, sockets=sockets, link_token=self._link_token
+            self._config,
+            gateway=gateway,
+            sockets=sockets,
+            link_token=self._link_token,
+            siblings=siblings,
         )
         with ExitStack() as stack:
             stack.callback(os.close, memory)
@@ -138,13 +154,15 @@ def open_listener(
     ``patience_s``: so long a taken port is waited for.
     Without SO_REUSEPORT: two programs that share a port get along silently, each seeing half the clients.
     """
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     try:
-        resolved = socket.getaddrinfo(address.host, address.port, family, socket.SOCK_STREAM)
+        resolved = socket.getaddrinfo(
+            address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM
+        )
     except socket.gaierror as error:
         raise StartRefused(
             f"{flag} {address}: the host is not known here: {error.strerror}"
         ) from error
+    resolved.sort(key=lambda found: found[0] != socket.AF_INET)  # what most clients try
     listener = socket.socket(resolved[0][0], socket.SOCK_STREAM)
     try:
         listener.setsockopt(
@@ -159,6 +177,17 @@ def open_listener(
             f"stop what uses it or choose another with {flag}"
         ) from error
     return listener
+
+
+def _check_reachable(config: Config, listener: socket.socket) -> None:
+    """Raises: StartRefused where a node that has others would listen on its machine alone without being told to."""
+    node = config.node
+    is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
+    if is_by_name and (node.join or len(node.seeds) > 1):
+        raise StartRefused(
+            f"{node.listen.host} is {_OWN_NAME_IP} here, which no other machine reaches: correct /etc/hosts, or give "
+            f"this machine's address with --listen IP:{node.listen.port}"
+        )
 
 
 def _bind(listener: socket.socket, address: object, patience_s: float) -> None:
@@ -196,7 +225,31 @@ def prepare_directory(path: str) -> bool:
         )
     if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
         raise StartRefused(f"--data {path}: not writable by this user; change its owner or mode")
+    for part in (os.path.join(path, name) for name in PARTS):
+        # The reserve is that of one disk, and a damaged part is put aside by its name.
+        if os.path.islink(part) or _is_mount_point(part):
+            raise StartRefused(
+                f"{part} is a link or a mount point: a data directory lies on one file system; put all of it there"
+            )
     return is_new
+
+
+def _is_mount_point(path: str) -> bool:
+    """Also of a bind mount from the same file system, which only the id of the mount tells."""
+    try:
+        return os.path.ismount(path) or _mount_id(path) != _mount_id(os.path.dirname(path))
+    except OSError:  # not there yet; or no /proc
+        return False
+
+
+def _mount_id(path: str) -> list[str]:
+    """As proc_pid_fdinfo(5) has it. Raises: OSError."""
+    descriptor = os.open(path, os.O_PATH)
+    try:
+        with open(f"/proc/self/fdinfo/{descriptor}", encoding="ascii") as lines:
+            return [line for line in lines if line.startswith("mnt_id:")]
+    finally:
+        os.close(descriptor)
 
 
 def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:

@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import Enum
+from math import inf
 from pathlib import Path
 from types import FrameType
 from typing import Final, NamedTuple
@@ -27,6 +28,7 @@ from sos.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
     EXIT_REMOVED,
+    EXIT_SHORT,
     EXIT_USAGE,
     StartRefused,
 )
@@ -39,8 +41,8 @@ from sos.suspicion import CRASH_CODES, suspect
 _CORE_STOP_S: Final = 2.0  # of the drain: hand the leadership over, close the catalog
 _KILL_S: Final = 0.5  # of the drain: what SIGKILL takes
 _GATEWAY_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)  # it serves within a second (faults.md 90)
-# A damaged core comes back as a wiped member with its next start; damage soon after that is that of its disk.
-_DAMAGE_CALM_S: Final = 60.0
+# Damage soon after a return as a wiped member is that of the disk; a shortage soon after a start, that of the machine.
+_REVIVAL_CALM_S: Final = 60.0
 _GATEWAY_CALM_S: Final = 10.0  # a gateway that ran this long has not failed in a row
 # A gateway that ends so will end so again; one that was killed or hit a bug is started again.
 _NODE_ENDING_CODES: Final = frozenset({EXIT_USAGE, EXIT_DISK, EXIT_DAMAGE, EXIT_REMOVED})
@@ -87,10 +89,10 @@ class Node:
     def start(self) -> None:
         """Spawn the core and the gateways; they wait for each other. Raises: StartRefused."""
         self.launcher.open()
+        self._core = _Child(self.launcher.start_core(), self._clock.monotonic())
         self.phase = NodePhase.RUNNING
         self.exit_code = 0
         self._deadline = None
-        self._core = _Child(self.launcher.start_core(), self._clock.monotonic())
         for number in range(self.config.node.gateways):
             self._gateway_failures[number] = 0
             self._start_gateway(number)
@@ -305,25 +307,33 @@ class Supervision:
 
 
 class _Reviver:
-    """Starts a node again that left a note of damage: it comes back as a wiped member (protocols.md 1.2)."""
+    """Starts a node again where a new process helps.
+
+    One that left a note of damage comes back as a wiped member (protocols.md 1.2); one that ran short has all its
+    descriptors and memory again (faults.md 44).
+    """
 
     def __init__(self, supervision: Supervision) -> None:
         self._supervision = supervision
-        self._started = float("-inf")
+        self._started: dict[int, float] = {}  # by exit code
 
     def on_dead(self, node: Node) -> None:
-        """Once; a node that is damaged again at once stays down, so that nothing spins."""
-        now = time.monotonic()
+        """Once; a node that ends in the same way again at once stays down, so that nothing spins."""
+        now, code = time.monotonic(), node.exit_code
         is_noted = os.path.exists(os.path.join(node.config.node.data, DAMAGE_NOTE_NAME))
-        if node.exit_code != EXIT_DAMAGE or not is_noted or now - self._started < _DAMAGE_CALM_S:
-            self._supervision.finish(node.exit_code)
+        helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and is_noted)
+        if not helps or now - self._started.get(code, -inf) < _REVIVAL_CALM_S:
+            self._supervision.finish(code)
             return
-        self._started = now
+        self._started[code] = now
         try:
             node.start()
         except StartRefused as error:
             sys.stderr.write(f"sos: {error}\n")
             self._supervision.finish(error.exit_code)
+        except OSError as error:
+            sys.stderr.write(f"sos: the node cannot be started again now: {error.strerror}\n")
+            self._supervision.finish(EXIT_SHORT)
 
 
 def serve(config: Config) -> int:

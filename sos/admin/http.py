@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final
 
+from sos.crowds import places
 from sos.telemetry import log
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
@@ -20,6 +21,7 @@ _LENGTH_DIGITS_MAX: Final = 19  # int() refuses thousands of them with an error 
 _REQUEST_S_MAX: Final = 10.0  # for a body to come, and for an answer to be taken
 _IDLE_S_MAX: Final = 60.0
 _CONNECTIONS_MAX: Final = 64
+_CONNECTIONS_SHARE: Final = 8  # of the core's descriptors
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +86,8 @@ class HttpServer:
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        if len(self._state.tasks) >= _CONNECTIONS_MAX and not self._make_room():
+        most = places(_CONNECTIONS_MAX, share=_CONNECTIONS_SHARE)
+        if len(self._state.tasks) >= most and not self._make_room():
             writer.close()
             return
         self._state.tasks.add(task)

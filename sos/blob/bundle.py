@@ -126,7 +126,7 @@ class BundleReader:
         Raises: FatalStop.
         """
         blob_ids = [one.blob_id for one in wanted]
-        async with self._files.under_way.alone(blob_ids):
+        async with self._files.copying(blob_ids):
             new = set(await self._files.not_begun(blob_ids))
             by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
             if not by_id:

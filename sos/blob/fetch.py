@@ -176,7 +176,7 @@ class BlobReader:
         asked = Counter(source.node for source in sources[:1])
         self._pulling += asked
         try:
-            async with self._files.under_way.alone((blob_id,)):
+            async with self._files.copying((blob_id,)):
                 if await self._has_sound(wanted, pace, progress):
                     return 0
                 try:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, ExitStack, closing, suppress
 from heapq import merge
 from itertools import islice
 from typing import Final
@@ -29,7 +29,6 @@ from sos.blob.quarantine import BadCopy, Quarantine
 from sos.blob.reading import BlobFile, OpenedFile
 from sos.blob.sink import BlobSink, Spool, StoredBlob, write_error
 from sos.blob.threads import DiskThreads, to_its_end
-from sos.blob.under_way import CopiesUnderWay
 from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.disk import Disk, Lock, SystemDisk, is_no_space
@@ -37,6 +36,7 @@ from sos.disk_sizes import free_bytes
 from sos.errors import Corruption, DiskFull, FatalStop, StartRefused
 from sos.failpoints import hit
 from sos.limits import BLOB_RESERVE_BYTES
+from sos.siblings import Siblings
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 
@@ -59,9 +59,10 @@ class BlobFiles:
         ids: IdSource | None = None,
         threads: int = THREADS,
         reserve_bytes: int = BLOB_RESERVE_BYTES,
+        siblings: Siblings | None = None,
     ) -> None:
         """``on_fatal`` is called from any thread. Raises: OSError if ``prepare_directories`` was never run."""
-        self.under_way = CopiesUnderWay()
+        self._siblings = siblings or Siblings()
         self._directory = directory
         self._disk = disk or SystemDisk()
         self._ids = ids or SystemIds()
@@ -214,6 +215,10 @@ class BlobFiles:
             crc64=opened.layout.crc64.to_bytes(8, "big"),
         )
 
+    def copying(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
+        """One copy of a blob at a time: after a change of leaders two ask for it, and the second goes on with the first's."""
+        return self._siblings.alone(blob_ids)
+
     # --- quarantine, drop, pins -------------------------------------------------------------------
     async def quarantine(
         self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
@@ -224,7 +229,9 @@ class BlobFiles:
 
         It is read again because a good copy may have replaced the bad one since, and then must stay.
         """
-        return await self._slow.submit(self._quarantine, blob_id, size_bytes, crc64)
+        # Else a slow verdict on the bad copy would move the good one that was brought since.
+        async with self.copying((blob_id,)):
+            return await to_its_end(self._slow.submit(self._quarantine, blob_id, size_bytes, crc64))
 
     def _quarantine(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> bool:
         try:

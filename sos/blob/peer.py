@@ -21,6 +21,7 @@ import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
+from operator import attrgetter
 from typing import Final
 
 from sos.blob.aligned import held_bytes
@@ -41,6 +42,7 @@ from sos.blob.wire import (
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
+from sos.crowds import giving_way, places
 from sos.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.limits import BLOCK_BYTES, GIB, PEER_DEAD_S
 from sos.telemetry import Seldom, log
@@ -49,6 +51,7 @@ __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer
 
 CONNECTIONS_MAX: Final = 1024
 STRANGERS_MAX: Final = 512  # connections in their handshake; each holds at most 8 KiB
+_STRANGERS_SHARE: Final = 4  # of the descriptors
 INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # one DATA frame
 # Between requests. A member that lost its power closes nothing; one that lives connects again.
 _SILENT_S_MAX: Final = 300.0
@@ -92,7 +95,7 @@ class PeerServer:
         self._seldom = Seldom(clock or SystemClock())
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers = 0
+        self._strangers: dict[Connection, None] = {}  # oldest first
         self._routes: list[tuple[str, str, Handler]] = []
         self.add_route("PUT", "/blob/", self._put)
         self.add_route("GET", "/blob/", self._get)
@@ -167,14 +170,18 @@ class PeerServer:
                 connection.abort()
 
     async def _handshake(self, connection: Connection) -> NodeId | None:
-        if self._strangers >= STRANGERS_MAX or len(self._tasks) > CONNECTIONS_MAX:
+        if len(self._tasks) - len(self._strangers) > CONNECTIONS_MAX:
             return None
-        self._strangers += 1
+        most = places(STRANGERS_MAX, share=_STRANGERS_SHARE) - 1
+        for stranger in giving_way(self._strangers, attrgetter("remote"), most=most):
+            del self._strangers[stranger]
+            stranger.abort()
+        self._strangers[connection] = None
         try:
             async with deadline(PEER_DEAD_S):
                 return await receive(connection, self._identity, self._admit, self._ids)
         finally:
-            self._strangers -= 1
+            self._strangers.pop(connection, None)
 
     async def _exchange(self, connection: Connection, sender: NodeId) -> None:
         async with deadline(_SILENT_S_MAX):

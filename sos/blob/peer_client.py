@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from sos.blob.body import IncomingBody
@@ -33,6 +33,7 @@ from sos.limits import (
     PEER_DEAD_S,
     PEER_PING_S,
 )
+from sos.resolver import Resolver
 
 SCAN_S_MAX: Final = 120.0  # a peer reads the names of all its blobs
 IDLE_CONNECTIONS_MAX: Final = (
@@ -111,6 +112,7 @@ class PeerClient:
         self._probes: dict[NodeId, asyncio.Task[None]] = {}
         self._down: set[NodeId] = set()
         self._probed: dict[NodeId, PeerAddress] = {}
+        self._resolvers: dict[str, Resolver] = {}  # by address
 
     # --- health -----------------------------------------------------------------------------------
     def is_suspect(self, node: NodeId) -> bool:
@@ -302,13 +304,9 @@ class PeerClient:
             raise
 
     async def _connect(self, peer: PeerAddress) -> Connection:
-        host, _, port = peer.address.rpartition(":")
-        loop = asyncio.get_running_loop()
         try:
             async with deadline(PEER_CONNECT_S_MAX):
-                _, connection = await loop.create_connection(
-                    Connection, host.strip("[]"), int(port)
-                )
+                connection = await self._dial(peer.address)
         except (OSError, PeerUnreachable) as error:
             self.suspect(peer, down=True)
             raise PeerUnreachable(f"{peer.node} at {peer.address}: {error}") from error
@@ -321,6 +319,21 @@ class PeerClient:
                 self.suspect(peer, down=True)
             raise
         return connection
+
+    async def _dial(self, address: str) -> Connection:
+        """At the first of the host's addresses that takes it. Raises: OSError."""
+        if address not in self._resolvers:
+            host, _, port = address.rpartition(":")
+            self._resolvers[address] = Resolver(host.strip("[]"), int(port))
+        loop = asyncio.get_running_loop()
+        resolver = self._resolvers[address]
+        *others, (_, last) = await resolver.addresses(loop)
+        for _, other in others:
+            with suppress(OSError):
+                async with asyncio.timeout(PEER_CONNECT_S_MAX / 2 / len(others)):
+                    return (await loop.create_connection(Connection, *other))[1]
+            resolver.put_last(other)
+        return (await loop.create_connection(Connection, *last))[1]
 
     def _pooled(self, node: NodeId) -> Connection | None:
         idle = self._idle.get(node, [])

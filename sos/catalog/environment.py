@@ -10,16 +10,19 @@ forks with it open.
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import shutil
+import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, Protocol, cast
 
 import lmdb
 
 from sos.disk import is_no_space, write_all
-from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, SosError, Unavailable
+from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, Shortage, SosError, Unavailable
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -28,7 +31,7 @@ MapFullError = lmdb.MapFullError
 MapResizedError = lmdb.MapResizedError
 
 
-_PASSING: Final = (lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.MemoryError, lmdb.DiskError)
+_SHORT: Final = (lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.MemoryError)
 _DAMAGE: Final = (
     *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.PanicError, lmdb.InvalidError),
     *(lmdb.VersionMismatchError, lmdb.BadRslotError, lmdb.BadTxnError),
@@ -43,9 +46,20 @@ def meaning_of(error: LmdbError) -> SosError | None:
     """
     if isinstance(error, _DAMAGE):
         return Corruption(f"catalog: {error}")
-    if isinstance(error, _PASSING):
+    if _is_short(error):
+        return Shortage(f"catalog: {error}")
+    if isinstance(error, lmdb.DiskError):
         return Unavailable(f"catalog: {error}")
     return None
+
+
+def failed_check(error: LmdbError, what: object) -> Corruption | Shortage:
+    """Why ``what`` did not pass a check whose calls no client chooses: it is damaged, unless this process lacks something."""
+    return (Shortage if _is_short(error) else Corruption)(f"{what}: {error}")
+
+
+def _is_short(error: LmdbError) -> bool:
+    return isinstance(error, _SHORT) or any(os.strerror(n) in str(error) for n in SHORTAGE_ERRNOS)
 
 
 class Cursor(Protocol):
@@ -95,6 +109,7 @@ MAP_BYTES: Final = 1 << 40
 READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
+_LAST_PAGE: Final = slice(136, 144)  # of a meta page: ``MDB_meta.mm_last_pg`` in mdb.c
 INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
 COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
 DATA_FILE: Final = "data.mdb"
@@ -109,7 +124,7 @@ def open_writer(directory: Path) -> Environment:
     power cut may take back the last transaction, never tear one; the journal is replayed over it.
 
     The file is written, not mapped for writing: where a page finds no room the commit fails, and nobody dies of
-    SIGBUS. Raises: LmdbError, DiskFull, OSError.
+    SIGBUS. Raises: LmdbError, Corruption, DiskFull, OSError.
     """
     _prepare_lock_file(directory)
     try:
@@ -124,6 +139,7 @@ def open_writer(directory: Path) -> Environment:
     except lmdb.DiskError as error:  # a full disk is no damage
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
     except LmdbError as error:  # nor is a shortage, or a file that this process may not write
+        _check_last_page(error, directory / DATA_FILE)
         _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
         raise
     os.chmod(directory / DATA_FILE, 0o600)
@@ -135,6 +151,19 @@ def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
     for number in numbers:
         if os.strerror(number) in str(error):
             raise OSError(number, str(error), str(path)) from error
+
+
+def _check_last_page(error: LmdbError, file: Path) -> None:
+    """LMDB maps as many pages as a meta page names; with a high bit flipped there, it seems to lack memory.
+
+    Raises: Corruption, OSError.
+    """
+    if isinstance(error, lmdb.MemoryError) and file.exists():
+        with file.open("rb") as opened:
+            for _ in range(2):
+                last_page = int.from_bytes(opened.read(mmap.PAGESIZE)[_LAST_PAGE], sys.byteorder)
+                if last_page * mmap.PAGESIZE > MAP_BYTES:
+                    raise Corruption(f"{file} names page {last_page} as its last") from error
 
 
 def open_reader(directory: Path) -> Environment:
@@ -150,10 +179,25 @@ def open_reader(directory: Path) -> Environment:
 
 
 def open_copy(file: Path) -> Environment:
-    """A copy that no process writes, as a single file."""
-    return lmdb.open(
-        str(file), subdir=False, map_size=MAP_BYTES, readonly=True, create=False, lock=False
-    )
+    """A copy that no process writes, as a single file. Raises: LmdbError, Corruption, OSError."""
+    try:
+        return lmdb.open(
+            str(file), subdir=False, map_size=MAP_BYTES, readonly=True, create=False, lock=False
+        )
+    except LmdbError as error:
+        _check_last_page(error, file)
+        raise
+
+
+@contextmanager
+def checked_copy(file: Path) -> Iterator[Environment]:
+    """The same, to be checked: it has all its pages, and LMDB's errors are told apart. Raises: Corruption, Shortage, OSError."""
+    try:
+        with closing(open_copy(file)) as environment:
+            check_length(environment, file)
+            yield environment
+    except LmdbError as error:
+        raise failed_check(error, file) from error
 
 
 def copy_environment(environment: Environment, file: Path) -> None:

@@ -24,6 +24,7 @@ from sos.catalog.environment import (
     LmdbError,
     begin,
     check_length,
+    failed_check,
     generation_directory,
     open_writer,
     read_pointer,
@@ -41,7 +42,7 @@ SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s f
 def probe(directory: str | Path) -> tuple[NodeId, ...]:
     """Check the catalog in ``directory`` in this process; who is listed in it.
 
-    Raises: Corruption, FileNotFoundError, MadeByNewer.
+    Raises: Corruption, FileNotFoundError, MadeByNewer, Shortage.
     """
     path = generation_directory(Path(directory), read_pointer(Path(directory)))
     if not (path / DATA_FILE).exists():
@@ -64,7 +65,7 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
         finally:
             environment.close()
     except LmdbError as error:
-        raise Corruption(f"{path}: {error}") from error
+        raise failed_check(error, path) from error
     suspicion.clear(Path(directory))
     return listed
 

@@ -20,13 +20,13 @@ from sos.catalog.environment import (
     LmdbError,
     LmdbMemoryError,
     begin,
-    check_length,
+    checked_copy,
     copy_environment,
+    failed_check,
     generation_directory,
     live_bytes,
     make_generation,
     meaning_of,
-    open_copy,
     open_writer,
     read_pointer,
     remove_generations,
@@ -66,7 +66,7 @@ class CatalogStore:
         self._batch: Batch | None = None  # the open transaction
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
-        self._growth = GrowthRoom(self._environment, self._path() / DATA_FILE)
+        self._growth = GrowthRoom(self._environment, self.file)
         with self.view() as view:
             self._state: State = view.state()
             check_format(view)
@@ -111,7 +111,7 @@ class CatalogStore:
     def open(cls, directory: str | Path, *, dedupe_entries: int = DEDUPE_ENTRIES) -> CatalogStore:
         """The catalog that ``current`` names; ``sos.catalog.probe`` must have passed in a child process before.
 
-        Raises: FileNotFoundError if there is none, Corruption, FatalStop.
+        Raises: FileNotFoundError if there is none, Corruption, Shortage, FatalStop.
         """
         path = Path(directory)
         generation = read_pointer(path)
@@ -121,7 +121,7 @@ class CatalogStore:
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)
         except LmdbError as error:
-            raise Corruption(f"catalog generation {generation}: {error}") from error
+            raise failed_check(error, f"catalog generation {generation}") from error
 
     # --- the state machine ------------------------------------------------------------------------
     def applied(self) -> tuple[int, int]:
@@ -256,6 +256,11 @@ class CatalogStore:
             self.sync()
         self._environment.close()
 
+    @property
+    def file(self) -> Path:
+        """Where the rows lie."""
+        return self._path() / DATA_FILE
+
     def _path(self) -> Path:
         return generation_directory(self._directory, self._generation)
 
@@ -300,7 +305,7 @@ class CatalogStore:
             self._is_failed = True
             raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
         self._generation = generation
-        self._growth = GrowthRoom(self._environment, self._path() / DATA_FILE)
+        self._growth = GrowthRoom(self._environment, self.file)
         with self.view() as view:
             self._state = view.state()
         self._durable_index = self._state.index
@@ -318,34 +323,30 @@ class CatalogStore:
 
 
 def check_snapshot(file: str | Path) -> CopyPoint:
-    """Where a copy stands in the log, its structure checked. Raises: Corruption."""
+    """Where a copy stands in the log, its structure checked. Raises: Corruption, Shortage."""
     return _examine(Path(file), scan=False)
 
 
 def verify_snapshot(file: str | Path) -> CopyPoint:
     """As ``check_snapshot``, and every record and their sum checked. Long; on damaged pages LMDB may die of a
-    signal, so run it in another process than the core. Raises: Corruption."""
+    signal, so run it in another process than the core. Raises: Corruption, Shortage."""
     return _examine(Path(file), scan=True)
 
 
+def snapshot_members(file: str | Path) -> MemberList:
+    """The member list in force in a copy. Raises: Corruption, Shortage."""
+    with checked_copy(Path(file)) as environment, View(begin(environment), 0) as view:
+        return view.member_list()
+
+
 def _examine(path: Path, *, scan: bool) -> CopyPoint:
-    try:
-        environment = open_copy(path)
-    except LmdbError as error:
-        raise Corruption(f"{path}: {error}") from error
-    try:
-        check_length(environment, path)
-        with View(begin(environment), 0) as view:
-            check_format(view)
-            if scan:
-                check_sum(view, path)
-            return CopyPoint(
-                index=view.applied_index, term=view.applied_term, size_bytes=path.stat().st_size
-            )
-    except LmdbError as error:
-        raise Corruption(f"{path}: {error}") from error
-    finally:
-        environment.close()
+    with checked_copy(path) as environment, View(begin(environment), 0) as view:
+        check_format(view)
+        if scan:
+            check_sum(view, path)
+        return CopyPoint(
+            index=view.applied_index, term=view.applied_term, size_bytes=path.stat().st_size
+        )
 
 
 def check_sum(view: View, path: Path) -> None:

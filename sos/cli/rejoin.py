@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import ssl
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import click
 
@@ -48,7 +49,8 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     if moved:
         click.echo(declare_moved(disk, directory))
         return
-    members = member_list(disk, directory, clock)
+    with closing(lock_stopped(disk, directory)):  # this cleans up as a start does
+        members = member_list(disk, directory, clock)
     said = rejoin_empty(
         disk,
         directory,

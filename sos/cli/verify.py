@@ -10,6 +10,7 @@ from rich.console import Console
 
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.errors import EXIT_USAGE
 from sos.verify.directory import NotVerifiable, verify_directory
 from sos.verify.findings import Finding, Progress
 
@@ -22,7 +23,7 @@ _MIB = 1024 * 1024
 def verify(directory: Path, as_json: bool) -> None:
     """Read every record and every blob in DIRECTORY of a stopped node; nothing is changed.
 
-    One line for each finding; exit code 1 when something is damaged.
+    One line for each finding; exit code 1 when something is damaged, 2 when it cannot be checked.
     """
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
     try:
@@ -37,7 +38,7 @@ def verify(directory: Path, as_json: bool) -> None:
 
             report = verify_directory(directory, on_progress=on_progress, on_finding=on_finding)
     except NotVerifiable as error:
-        fail(str(error))
+        fail(str(error), EXIT_USAGE)
     damage = sum(finding.is_damage for finding in report.findings)
     if as_json:
         document = {

@@ -27,6 +27,7 @@ from sos.errors import (
     REJOIN_ADVICE,
     FatalStop,
     MadeByNewer,
+    Shortage,
     StartRefused,
     is_shortage,
 )
@@ -67,8 +68,11 @@ def main() -> int:
                 advice = f": {LOST_DIRECTORY_ADVICE}"
         sys.stderr.write(f"sos: {error}{advice}\n")
         return error.exit_code
-    except OSError as error:
-        refused = start_refusal(config.node.data, error)
+    except (OSError, MemoryError, Shortage) as error:
+        if is_shortage(error):
+            log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
+            return EXIT_SHORT
+        refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
         if refused is None:
             raise
         sys.stderr.write(f"sos: {refused}\n")

@@ -198,7 +198,8 @@ def _clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
             reason=f"two nodes carry the name {name}: the member at {old.address} "
             f"{'cannot be reached' if node not in situation.connected else 'is connected'}, and an empty one "
             f"at {newcomer.address}. If the disk of {name} is lost and the empty one is to take its place: "
-            f"`sos member move {name} {newcomer.address}`; else stop it"
+            f"`sos member move {name} {newcomer.address}`, or start it with {old.address} in its --seeds or --listen if "
+            "it runs there; else stop it"
         )
     if node in situation.connected or away_s < situation.away_s_min:
         return Wait(

@@ -13,8 +13,8 @@ from sos.core.changes import Changes
 from sos.core.messages import AppKind, AppRefused, known_fields
 from sos.packing import pack
 from sos.raft.asking import UNTOLD
-from sos.raft.dialing import Resolved, Resolver
 from sos.raft.members import MemberList
+from sos.resolver import Resolved, Resolver
 from sos.settings import parse_address
 
 _ANSWER_S_MAX: Final = 5.0  # a barrier may wait for an election

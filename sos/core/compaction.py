@@ -1,4 +1,4 @@
-"""A catalog whose file is mostly free pages is written anew when its disk is low (docs/decisions/0097).
+"""A catalog whose file is mostly free pages is written anew when its disk is low, or nearly (docs/decisions/0097).
 
 LMDB uses the pages of deleted rows again, but never gives them back to the file system, where blobs need them.
 """
@@ -17,7 +17,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock
 from sos.core.disk_watch import DiskWatch
 from sos.core.snapshots import encode_point, installed_at
-from sos.errors import EXIT_DISK, Corruption, FatalStop
+from sos.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.telemetry import log
 
 _RETRY_S: Final = 60.0  # each attempt holds up deletes and reads
@@ -54,7 +54,7 @@ class Compaction:
 
     def _is_due(self) -> bool:
         """The copy fits on the disk and brings writes back; and deletes no longer make it smaller."""
-        if self.is_running or not self._disk.is_low:
+        if self.is_running or not self._disk.is_tight:
             return False
         space = self._store.space()
         before, self._live_bytes = self._live_bytes, space.live_bytes
@@ -97,7 +97,7 @@ class Compaction:
         """Why there is no whole and durable copy; None: there is. Raises: FatalStop."""
         try:
             await asyncio.to_thread(self._store.copy_snapshot, file)
-        except (Corruption, LmdbError, OSError) as error:
+        except (Corruption, LmdbError, OSError, Shortage) as error:
             if isinstance(error, OSError) and error.errno == errno.EIO:
                 raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
             return str(error)

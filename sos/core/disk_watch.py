@@ -8,6 +8,7 @@ from typing import Final
 from sos.disk_sizes import DiskSizes, free_bytes
 
 _RELEASE_FACTOR: Final = 1.25  # low ends only when clearly above the reserve: no flapping
+_TIGHT_FACTOR: Final = 2.0
 
 
 class DiskWatch:
@@ -29,8 +30,15 @@ class DiskWatch:
         was_low, self.is_low = self.is_low, self.room_bytes() < self._reserve_bytes * factor
         return was_low != self.is_low
 
+    @property
+    def is_tight(self) -> bool:
+        """Low, or so near to it that large uploads reach the reserve: refused, they leave it as it was."""
+        return self.free_bytes < self._reserve_bytes * _TIGHT_FACTOR
+
     def is_relieved_by(self, more_bytes: int) -> bool:
-        """Whether so much more would end ``is_low``, and is worth the while."""
+        """Whether so much more would end ``is_low``, or else ``is_tight``, and is worth the while."""
+        if not self.is_low:  # small writes go on, and would have to wait
+            return more_bytes >= self._reserve_bytes * _TIGHT_FACTOR
         is_enough = self.free_bytes + more_bytes >= self._reserve_bytes * _RELEASE_FACTOR
         return is_enough and self._is_much(more_bytes)
 

@@ -414,7 +414,11 @@ class CoreProcess:
         return shown | {"warnings": warnings}
 
     def _link_troubles(self) -> list[str]:
-        links = [link for link in self._transport.status() if link.trouble is not None]
+        member, status = self._member, self._transport.status
+        told = (
+            status() if member is None else status(lambda peer: member.peers.clock_ms(NodeId(peer)))
+        )
+        links = [link for link in told if link.trouble is not None]
         if self._member is not None and self._member.contacts.is_listed:
             # A member looks for members: at an address of `--join` there may have been one that was removed.
             links = [link for link in links if link.name or link.refusal is not None]

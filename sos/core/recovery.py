@@ -148,14 +148,17 @@ def _carry_out(
 ) -> None:
     """Until the end of it no start uses a directory that is repaired: the note of its damage says so."""
     salvage, survivors = survey.salvage, made.survivors
-    if salvage is not None and salvage.use is not Use.ALL:
+    # One that is there already must end with this epoch, too: else a repeated command would begin the next.
+    is_noted = quarantine.read_note(disk, path) is not None
+    if salvage is not None and (is_noted or salvage.use is not Use.ALL):
         note = Note(
             incarnation=directory.identity.incarnation,
             why=salvage.damage,
             until_epoch=survivors.epoch,
         )
         quarantine.leave_note(disk, path, note)
-        repair(disk, directory, salvage, clock)
+        if salvage.use is not Use.ALL:
+            repair(disk, directory, salvage, clock)
     # LMDB's files; also those of a command that was cut short, after which nothing is left to repair.
     give_all_to_owner(directory.part("catalog"))
     forget_starts(disk, path)  # the first election needs all of them, so the longest log wins

@@ -63,6 +63,10 @@ def load_or_return(
         quarantine.remove_note(disk, path)
         return directory
     why = without_advice(why)
+    if OnlyMember(disk, path).is_marked:  # nothing else leaves a note beside that mark
+        raise StartRefused(
+            f"{why}; and `sos recover` was cut short: repeat `sos recover {path} --only {name}`"
+        )
     own = any_mark(disk, path) if directory is None else directory.identity.incarnation
     _refuse_again(disk, path, clock.wall_ms(), why, incarnation=own)
     successor = DataDirectory.successor(disk, path, name=name, ids=ids, why=why)

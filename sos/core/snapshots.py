@@ -10,18 +10,14 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any, Final
 
-from sos.catalog.answers import MemberList
-from sos.catalog.environment import begin, open_copy
 from sos.catalog.model import NodeId
-from sos.catalog.store import CatalogStore, check_snapshot
-from sos.catalog.views import View
+from sos.catalog.store import CatalogStore, check_snapshot, snapshot_members
 from sos.core.log_holds import RENEW_S
 from sos.core.members import to_raft_list
 from sos.core.messages import encode_hold_log, encode_point_question
-from sos.errors import Corruption
+from sos.errors import Corruption, Shortage
 from sos.packing import PackingError, pack, unpack
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
@@ -196,14 +192,17 @@ class SnapshotFetch:
         """Whether the copy was of use."""
         try:
             copy = await asyncio.to_thread(check_snapshot, path)
+            copied = await asyncio.to_thread(snapshot_members, path)
         except Corruption as error:
             log.error("core.snapshot.damaged", peer=peer, why=str(error))
+            return False
+        except Shortage as error:
+            log.warning("core.snapshot.failed", peer=peer, why=str(error))
             return False
         point = await self._ask_point(peer, copy.index)
         if point is None or (point.index, point.term) != (copy.index, copy.term):
             log.warning("core.snapshot.detached", peer=peer, index=copy.index)
             return False
-        copied = await asyncio.to_thread(_members_of, path)
         decision = self._raft.install(
             point,
             to_raft_list(copied.members, epoch=copied.epoch),
@@ -241,12 +240,3 @@ def _remove(path: str) -> None:
 
 def _swap(store: CatalogStore, path: str, point: SnapshotPoint) -> None:
     store.install_snapshot(path, encode_point(point))
-
-
-def _members_of(path: str) -> MemberList:
-    environment = open_copy(Path(path))
-    try:
-        with View(begin(environment), 0) as view:
-            return view.member_list()
-    finally:
-        environment.close()

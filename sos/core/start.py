@@ -163,9 +163,13 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
     interpreter would cost every start 0.3 s of CPU.) Raises: StartRefused.
     """
     path = directory.part("catalog")
-    reading, writing = os.pipe()
     parent = os.getpid()
-    child = os.fork()
+    try:
+        reading, writing = os.pipe()
+        child = os.fork()
+    except OSError as error:
+        why = f"no process can be had to read {path}: {error.strerror}"
+        raise StartRefused(why, exit_code=EXIT_SHORT) from error
     if child == 0:
         _probe_and_exit(path, writing, parent)
     os.close(writing)

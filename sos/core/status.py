@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Any
 
 from sos import __version__
@@ -55,6 +57,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
             *_digest_warnings(member.rounds.differing),
             *_damage_warnings(member.scrubs.damaged_blobs),
             *_unreadable_warnings(member),
+            *_catalog_warnings(member.store.file),
         ],
     }
 
@@ -85,6 +88,16 @@ def _unreadable_warnings(member: Member) -> list[str]:
         "`scrub.replica.unreadable` in its log names, mostly the files' owner, then `sos scrub --now`; stop no other node meanwhile"
         for row in member.scrub_states()
         if row.get("last_unreadable")
+    ]
+
+
+def _catalog_warnings(file: Path) -> list[str]:
+    """No reason to end: the file that is open may be the last one."""
+    if os.path.exists(file):
+        return []
+    return [
+        f"{file} is gone, and this node goes on with what it has open. If the other members are in sync, restart it: they heal "
+        "it. The only member: copy all objects out first"
     ]
 
 

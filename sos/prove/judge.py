@@ -222,7 +222,9 @@ class Judge:
         if finding.history is None:
             return finding
         plain = find_plain(finding.history, one)
-        return finding if plain is None else Finding(violation=plain)
+        if plain is None:
+            return finding
+        return min(Finding(violation=plain), finding, key=lambda found: _effort(one, found))
 
     def _take_plain_lies(self, cell: Cell) -> None:
         """Answers that are wrong without any order of events."""

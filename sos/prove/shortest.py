@@ -67,7 +67,7 @@ def _small(group: list[Op], culprit: Op) -> list[Op]:
     oldest_first = sorted(history.certain, key=lambda op: (_may_write(op), op.called))
     newest_first = sorted(history.certain, key=lambda op: (_may_write(op), -op.called))
     tries = [_reduce(history, oldest_first), _reduce(history, newest_first)]
-    return min((_shown(kept, group) for kept in tries), key=len)
+    return min((_shown(_without_past(history, kept), group) for kept in tries), key=len)
 
 
 class _History:
@@ -75,6 +75,7 @@ class _History:
 
     def __init__(self, certain: Sequence[Op], late: Sequence[Op], *, is_start_known: bool) -> None:
         self.certain = certain
+        self._late = late
         self.is_start_known = is_start_known
         self._doubts = {id(op): _doubt(op) for op in (*late, *certain) if _may_write(op)}
 
@@ -83,6 +84,11 @@ class _History:
         ids = {id(op) for op in kept}
         doubts = [doubt for one, doubt in self._doubts.items() if one not in ids]
         return _find([*kept, *doubts], is_start_known=self.is_start_known) is not None
+
+    def since(self, begin: float) -> _History:
+        """Without the ops that were over by ``begin``, and so from any state."""
+        certain = [op for op in self.certain if op.returned is None or op.returned >= begin]
+        return _History(certain, self._late, is_start_known=False)
 
 
 def _last_part(certain: list[Op], late: list[Op]) -> _History:
@@ -123,6 +129,13 @@ def _reduce(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
         if size == 1 and not is_smaller:
             return kept
         size = max(1, size // 2)
+
+
+def _without_past(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
+    """Without the first ops, where the others are impossible from any state: those only said that they were over by then."""
+    ops = sorted(kept, key=lambda op: op.called)
+    ends = (ops[at:] for at in range(len(ops) - 1, 0, -1))
+    return next((end for end in ends if history.since(end[0].called).is_violated(end)), kept)
 
 
 def _find(ops: list[Op], *, is_start_known: bool = True) -> Op | None:
@@ -173,8 +186,11 @@ def _shown(kept: Sequence[Op], group: list[Op]) -> list[Op]:
                 if one.key == op.key and _has_written(one) and one.called < op.called
             ]
             ids |= {id(one) for one in sorted(before, key=lambda one: one.returned or 0.0)[-1:]}
-    shown = [op for op in group if id(op) in ids or (op.value in named and op.kind not in READS)]
-    return sorted(shown, key=lambda op: op.called)
+    keys = {key for op in kept for key in op.touched()}
+    for value in named:  # copies write one value to many keys
+        writes = [op for op in group if op.value == value and op.kind not in READS]
+        ids.update(map(id, [op for op in writes if op.key in keys] or writes))
+    return sorted((op for op in group if id(op) in ids), key=lambda op: op.called)
 
 
 def _has_written(op: Op) -> bool:

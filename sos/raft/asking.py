@@ -11,8 +11,9 @@ from typing import Final
 
 from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.raft.connection import Connection, Ended, Switchboard
-from sos.raft.dialing import Resolved, connect
+from sos.raft.dialing import connect
 from sos.raft.handshake import Claim, Refusal, RefusalCode
+from sos.resolver import Resolved
 from sos.sockets import adopt
 
 NOBODY: Final = "?"

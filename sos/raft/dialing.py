@@ -7,10 +7,7 @@ rarely cross, and a connection that only one side can make still comes up (pysyn
 from __future__ import annotations
 
 import asyncio
-import ipaddress
-import os
 import socket
-import threading
 from collections.abc import Callable
 from typing import Final
 
@@ -18,12 +15,12 @@ from sos.clock import IdSource
 from sos.config import parse_address
 from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.raft.connection import Connection, Ended
+from sos.resolver import Resolver, reason_of
 from sos.sockets import adopt
 
 _DELAY_S_MIN: Final = 0.05
 _DELAY_S_MAX: Final = 1.0
 _YIELD_S: Final = 0.02
-_ADDRESSES_MAX: Final = 8
 
 
 class Dialer:
@@ -110,25 +107,18 @@ class Dialer:
         except TimeoutError:
             return Ended(f"not reachable: no answer within {PEER_CONNECT_S_MAX:g} s")
         except OSError as error:
-            return Ended(f"not reachable: {_reason(error)}")
+            return Ended(f"not reachable: {reason_of(error)}")
         connection = self._new_connection(self.name)
         try:
             await adopt(sock, connection)
         except OSError as error:
             sock.close()
-            connection.close(Ended(f"not reachable: {_reason(error)}"))
+            connection.close(Ended(f"not reachable: {reason_of(error)}"))
             return connection.ended
         await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
         if not connection.settled.done():
             connection.close(Ended(f"it does not answer the handshake within {PEER_DEAD_S:g} s"))
         return None if connection.was_opened else connection.ended
-
-
-def _reason(error: OSError) -> str:
-    """Why, in the system's words: asyncio puts the address there, which is told already."""
-    if error.errno is not None and error.errno > 0:
-        return os.strerror(error.errno)
-    return str(error.strerror or error)  # of a name that was looked up
 
 
 async def connect(
@@ -142,62 +132,3 @@ async def connect(
         sock.close()
         raise
     return sock
-
-
-Resolved = list[tuple[socket.AddressFamily, tuple[str, int]]]
-
-
-class Resolver:
-    """Addresses of one host. A name is looked up in a thread of its own, one at a time.
-
-    Not the loop's pool: a resolver that hangs would take its few threads away from everything else.
-    """
-
-    def __init__(self, host: str, port: int) -> None:
-        self._host = host
-        self._port = port
-        self._running: asyncio.Future[Resolved] | None = None
-
-    async def addresses(self, loop: asyncio.AbstractEventLoop) -> Resolved:
-        """At least one address. Raises: OSError."""
-        try:
-            ip = ipaddress.ip_address(self._host)
-        except ValueError:
-            pass
-        else:
-            family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
-            return [(family, (self._host, self._port))]
-        if self._running is None or self._running.done():
-            answer = self._running = loop.create_future()
-            # A failure that nobody waits for any more is no event of its own.
-            answer.add_done_callback(lambda done: done.cancelled() or done.exception())
-            try:
-                threading.Thread(target=self._look_up, args=(loop, answer), daemon=True).start()
-            except (RuntimeError, MemoryError):
-                answer.set_exception(OSError(f"no thread can be had to look up {self._host}"))
-        return await asyncio.shield(self._running)
-
-    def _look_up(self, loop: asyncio.AbstractEventLoop, answer: asyncio.Future[Resolved]) -> None:
-        found: Resolved = []
-        failure: OSError | None = None
-        try:
-            for family, _, _, _, address in socket.getaddrinfo(
-                self._host, self._port, type=socket.SOCK_STREAM
-            )[:_ADDRESSES_MAX]:
-                found.append((family, (str(address[0]), self._port)))
-        except (OSError, UnicodeError, MemoryError) as error:
-            reason = _reason(error) if isinstance(error, OSError) else str(error) or "no memory"
-            failure = OSError(f"{self._host} has no address: {reason}")
-        try:
-            loop.call_soon_threadsafe(_settle, answer, found, failure)
-        except RuntimeError:
-            return  # the loop was closed meanwhile
-
-
-def _settle(answer: asyncio.Future[Resolved], found: Resolved, failure: OSError | None) -> None:
-    if answer.done():
-        return
-    if failure is not None or not found:
-        answer.set_exception(failure or OSError("no address"))
-    else:
-        answer.set_result(found)

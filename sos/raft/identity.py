@@ -98,6 +98,7 @@ class DataDirectory:
         """
         found = read_identity(disk, path)
         if found is None:
+            _refuse_others_files(disk, path)
             return None
         if found.is_copy:
             raise StartRefused(
@@ -429,10 +430,13 @@ def lock_directory(disk: Disk, path: str) -> Lock:
 
 def lock_stopped(disk: Disk, path: str) -> Lock:
     """The same for a command on a stopped node: what is no data directory is left as it is. Raises: StartRefused."""
-    if disk.is_directory(path or ".") and not any(
-        disk.exists(os.path.join(path, name)) for name in (IDENTITY_NAME, LOCK_NAME)
-    ):
-        raise StartRefused(f"{path!r} is no data directory of a node: it has no identity")
+    if disk.is_directory(path or "."):
+        try:
+            names = disk.listing(path or ".")
+        except OSError as error:
+            raise StartRefused(f"data directory {path} cannot be read: {error.strerror}") from error
+        if IDENTITY_NAME not in names and LOCK_NAME not in names:
+            raise StartRefused(f"{path!r} is no data directory of a node: it has no identity")
     return lock_directory(disk, path)
 
 
@@ -477,13 +481,22 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
 
 def _refuse_foreign_content(disk: Disk, path: str) -> None:
     """A lost identity file is no reason to delete a journal: a person decides."""
-    left = [part for part in PARTS if disk.exists(os.path.join(path, part, MARK_NAME))]
+    left = [part for part in PARTS if _read_mark(disk, path, part) is not None]
     if left:
         raise StartRefused(
             f"{path} has {', '.join(left)} but no identity file: put it back, or choose another --data; "
             f"{REJOIN_ADVICE}",
             exit_code=EXIT_DAMAGE,
         )
+
+
+def _refuse_others_files(disk: Disk, path: str) -> None:
+    """A first start empties the parts. None of ours is there before its identity is."""
+    for part in (os.path.join(path, name) for name in PARTS):
+        if disk.exists(part) and (not disk.is_directory(part) or disk.listing(part)):
+            raise StartRefused(
+                f"{part} is not empty, and {path} is no data directory of a node: remove it, or choose another --data"
+            )
 
 
 def _read_mark(disk: Disk, path: str, part: str) -> bytes | None:

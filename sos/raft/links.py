@@ -10,7 +10,7 @@ from sos.raft.api import NodeId
 from sos.raft.connection import OUTPUT_BYTES_MAX
 from sos.raft.handshake import Claim, RefusalCode
 
-UNAUTHENTICATED_MAX: Final = 64  # the oldest gives way: a proof of the key takes milliseconds
+UNAUTHENTICATED_MAX: Final = 64  # then some give way: a proof of the key takes milliseconds
 UNAUTHENTICATED_S_MAX: Final = 5.0
 
 

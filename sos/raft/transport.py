@@ -34,13 +34,14 @@ from functools import partial
 from typing import Final
 
 from sos.clock import Clock, IdSource
+from sos.crowds import giving_way, places
 from sos.limits import CLOCK_SKEW_S_MAX, PEER_CONFLICT_S_MAX, PEER_PING_S
 from sos.listening import Listener
 from sos.raft import asking, epochs
 from sos.raft.api import NodeId
 from sos.raft.boots import PeerBoots
 from sos.raft.connection import Connection, Ended, Stage, Switchboard
-from sos.raft.dialing import Dialer, Resolved
+from sos.raft.dialing import Dialer
 from sos.raft.frames import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT
 from sos.raft.handshake import (
     ANY_NAME,
@@ -58,11 +59,19 @@ from sos.raft.handshake import (
 from sos.raft.joining import Joins
 from sos.raft.links import FormationHandler, LinkStatus, RaftHandler, TransportSettings
 from sos.raft.messages import MessageRefused
+from sos.resolver import Resolved
 from sos.sockets import adopt
 from sos.telemetry import Seldom, log
 
 _TICK_S: Final = PEER_PING_S / 2
 _STARTS_REFUSED: Final = 1 << 20  # of a peer that forgot what it had: more than any disk will see
+
+_STRANGERS_SHARE: Final = 8  # of the core's descriptors: a vote needs one, too
+_ACCEPTS_PER_TURN: Final = 4  # each has its descriptor before another one gives way
+
+
+def _host_of(connection: Connection) -> str:
+    return connection.remote.rpartition(":")[0]
 
 
 class NodeTransport:
@@ -90,7 +99,9 @@ class NodeTransport:
         self.twin_seen_by: set[str] = set()
         self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
         self._key = key
-        self._listener = Listener(listener, self._adopt, name="transport")
+        self._listener = Listener(
+            listener, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_TURN
+        )
         self._clock = clock
         self._ids = ids
         self._settings = settings or TransportSettings()
@@ -255,24 +266,31 @@ class NodeTransport:
         new_connection = partial(self._connection_of, wanted=asking.NOBODY)
         return await asking.who_answers(addresses, self._claim(0, asking.NOBODY), new_connection)
 
-    def status(self) -> tuple[LinkStatus, ...]:
-        """Every name that is dialed, and the addresses to join, without a name, while no member is connected."""
-        named = tuple(self._status_of(name, dialer) for name, dialer in self._dialers.items())
+    def status(
+        self, clock_ms: Callable[[NodeId], int | None] = lambda _: None
+    ) -> tuple[LinkStatus, ...]:
+        """Every name that is dialed, and the addresses to join, without a name, while no member is connected.
+
+        ``clock_ms``: what a peer's clock shows now, where that is known better than from its handshake.
+        """
+        named = tuple(self._status_of(name, clock_ms) for name in self._dialers)
         return named if self._knows_cluster() else (*named, *self._joins.status())
 
-    def _status_of(self, name: str, dialer: Dialer) -> LinkStatus:
+    def _status_of(self, name: str, clock_ms: Callable[[NodeId], int | None]) -> LinkStatus:
         link = self._link_to(name)
         claim = link.peer if link is not None else None
         skew = link.skew_ms if link is not None else None
         if link is not None and skew is not None:
             skew -= round(self._clock_base_ms() - link.clock_base_ms)
+        if claim is not None and (shown_ms := clock_ms(claim.node)) is not None:
+            skew = shown_ms - self._clock.wall_ms()
         trouble = self._troubles.get(name)
         text = trouble.text if trouble is not None and link is None else None
         if skew is not None and abs(skew) > CLOCK_SKEW_S_MAX * 1000:
             text = f"its clock differs by {skew / 1000:.0f} s from this node's"
         return LinkStatus(
             name=name,
-            address=dialer.address,
+            address=self._dialers[name].address,
             node=claim.node if claim is not None else None,
             connected=link is not None,
             trouble=text,
@@ -515,10 +533,10 @@ class NodeTransport:
         return self._new_connection(None)
 
     def _make_room(self) -> None:
-        """The oldest unauthenticated connection gives way: strangers cannot lock peers out by waiting."""
+        """For one more connection without a proof of the key."""
         accepted = [one for one in self._pending if one.wanted is None and one.peer is None]
-        excess = max(len(accepted) + 1 - self._settings.unauthenticated_max, 0)
-        for connection in accepted[:excess]:
+        most = places(self._settings.unauthenticated_max, share=_STRANGERS_SHARE) - 1
+        for connection in giving_way(accepted, _host_of, most=most):
             connection.close(Ended("too many connections without a proof of the cluster key"))
 
     def _dial_failed(self, name: str, ended: Ended) -> None:

@@ -56,8 +56,8 @@ def unavailable_error(error: Unavailable) -> S3Error:
             )
         case StorageFull():
             return SlowDown(
-                message="The disks of the cluster are nearly full. Nothing was stored."
-                " Delete objects or add space, then try again."
+                message="The disk of this node, or the disks of too many others, are nearly full. Nothing was stored."
+                " Ask another node; if all say so, delete objects or add space."
             )
         case _:
             return SlowDown(

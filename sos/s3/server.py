@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
+from sos.crowds import descriptors_max, places
 from sos.limits import DRAIN_S_MAX, HEADERS_S_MAX, LISTEN_BACKLOG
 from sos.listening import Listener
 from sos.s3.connection import LINGER_S_MAX, Connection
@@ -169,16 +169,14 @@ class HttpServer:
             self._handshakes[kind] -= 1
 
     def _make_connection(self) -> asyncio.Protocol:
-        # Asked anew each time: the limit of a running process can be changed.
-        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         count = len(self._connections) + self._handshakes[_Client]
-        if count < min(limit // _CLIENTS_SHARE, _CLIENTS_MAX):
+        if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
             loop = asyncio.get_running_loop()
             return _Client(self._handler, loop, self._remember, self._forget)
         now = asyncio.get_running_loop().time()
         if now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
-            log.warning("s3.crowded", connections=count, descriptors_max=limit)
+            log.warning("s3.crowded", connections=count, descriptors_max=descriptors_max())
         return _Refusal(self._refused)
 
     def _remember(self, connection: Connection) -> None:

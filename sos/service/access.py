@@ -33,6 +33,7 @@ _BEHIND_RETRY_S: Final = (
 
 
 _LAST_ANSWER_S: Final = 0.5  # a small body leaves in less
+_LAST_ANSWER_LOOKS_MAX: Final = 10  # a busy node is never quiet; another member has 4 s to answer
 _GUARDED_MAX: Final = 4096
 
 
@@ -155,6 +156,8 @@ class CatalogAccess:
         self._generation = 0  # the newest that the core told of
         self._shared: _SharedView | None = None
         self._guarded: set[str] = set()  # buckets that say who may do what, as far as was seen
+        # How often a client began and ended to wait for the cluster or for another member.
+        self._waits_begun = self._waits_ended = 0
 
     async def propose(self, command: Command) -> Result:
         """The stored result of ``command``. Raises: Unavailable, OutcomeUnknown, NotAllowed."""
@@ -237,9 +240,11 @@ class CatalogAccess:
 
     async def _watched(self, kind: str, answer: Awaitable[T]) -> T:
         """``answer`` of the cluster, for which a client waits."""
-        if self._courtesy is None:
-            return await answer
-        return await self._courtesy.watch(kind, answer)
+        self._waits_begun += 1
+        try:
+            return await (answer if self._courtesy is None else self._courtesy.watch(kind, answer))
+        finally:
+            self._waits_ended += 1
 
     def _view_after(self, barrier: Barrier) -> _SharedView:
         """The view that all reads use which this barrier released. Raises: ViewBehind, Corruption, Unavailable."""
@@ -254,12 +259,25 @@ class CatalogAccess:
         return shared
 
     async def _ask(self, elsewhere: Callable[[], Awaitable[T]], error: Corruption) -> T:
-        """This request is answered, then the node stops: the answer gets a moment to leave."""
+        """This request is answered, then the node stops."""
+        self._waits_begun += 1
         try:
             return await elsewhere()
         finally:
-            loop = asyncio.get_running_loop()
-            loop.call_later(_LAST_ANSWER_S, self.link.report_damage, str(error))
+            self._waits_ended += 1
+            self._report_when_quiet(error, _LAST_ANSWER_LOOKS_MAX)
+
+    def _report_when_quiet(self, error: Corruption, looks_max: int) -> None:
+        """The report ends the node and cuts every request off: first a moment in which nobody waited, for answers to leave."""
+        ended = self._waits_ended
+
+        def look() -> None:
+            if self._waits_begun == ended or looks_max == 1:
+                self.link.report_damage(str(error))
+            else:
+                self._report_when_quiet(error, looks_max - 1)
+
+        asyncio.get_running_loop().call_later(_LAST_ANSWER_S, look)
 
     def peek(self, query: Callable[[View], T]) -> T:
         """``query`` of the view as it is now. It may let a request go on, never refuse one (design 5.1).

@@ -2,16 +2,18 @@
 
 A gateway that gives or takes copies knows how long its clients' reads and writes wait for the cluster while nothing is
 copied, and counts those that are *late* by that measure. Few: copies get faster. More: slower (docs/decisions/0054).
+The gateways of a node share disk and processors, so each goes by the clients of all (docs/decisions/0099).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from math import exp
+from math import exp, inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
 from sos.service.pace import Pace
+from sos.siblings import Siblings, Word
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable
@@ -62,7 +64,14 @@ class _Calm:
 class Courtesy:
     """The pace of all copies that one gateway gives or takes."""
 
-    def __init__(self, clock: Clock, bytes_s_max: int = RESYNC_BYTES_S_MAX) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        bytes_s_max: int = RESYNC_BYTES_S_MAX,
+        *,
+        siblings: Siblings | None = None,
+    ) -> None:
+        self._siblings = siblings or Siblings()
         self._clock = clock
         self._bytes_s_max = bytes_s_max
         self._pace = Pace(clock, bytes_s_max)
@@ -70,17 +79,22 @@ class Courtesy:
         self._waits = self._late = 0  # since the last step
         self._borne_bytes_s = bytes_s_max * _FIRST_SHARE  # the pace whenever there are clients
         self._clients = 0  # that wait now
-        self._client_at = self._late_at = self._copy_at = self._step_at = float("-inf")
+        self._client_at = self._late_at = self._copy_at = self._step_at = -inf
         self._copies = 0  # that wait for their turn
+        self._tell()  # the one before may have died in the middle of a copy
 
     async def watch(self, kind: str, answer: Awaitable[T]) -> T:
         """``answer``, and notice how long it took."""
         started = self._clock.monotonic()
         self._clients += 1
+        if self._clients == 1:
+            self._tell()
         try:
             result = await answer
         finally:
             self._clients -= 1
+            if not self._clients:
+                self._tell()
         self.waited(kind, self._clock.monotonic() - started)
         return result
 
@@ -88,42 +102,63 @@ class Courtesy:
         """A client's ``read`` waited so long for its barrier, or its ``write`` for its commit."""
         self._client_at = now = self._clock.monotonic()
         calm = self._calm[kind]
-        if not self._is_copying(now):
+        if now - self._last_copy_at() > _CALM_AFTER_S:
             calm.add(seconds)
         elif (late_s := calm.late_s()) is not None:
             self._waits += 1
             if seconds > late_s:
                 self._late += 1
                 self._late_at = now
+        if self._siblings.exist:  # all copies may be theirs
+            self._step(now)
+            self._tell()
 
     async def take(self, size_bytes: int) -> None:
         """Wait for the turn of ``size_bytes`` of a copy."""
-        now = self._clock.monotonic()
-        if now - self._step_at >= _STEP_S:
-            self._pace.bytes_s = self.allowed_bytes_s()
-            self._borne_bytes_s = self._beside_clients(now)
-            self._step_at = now
-            self._waits = self._late = 0
+        self._step(self._clock.monotonic())
         self._copies += 1
+        self._tell()
         try:
             await self._pace.take(size_bytes)
         finally:
             self._copies -= 1
             self._copy_at = self._clock.monotonic()
-
-    def _is_copying(self, now: float) -> bool:
-        return self._copies > 0 or now - self._copy_at <= _CALM_AFTER_S
+            self._tell()
 
     def allowed_bytes_s(self) -> float:
         """What clients leave to copies now."""
         now = self._clock.monotonic()
-        is_alone = not self._clients and now - self._client_at > _ALONE_AFTER_S
-        return self._bytes_s_max if is_alone else self._beside_clients(now)
+        own = self._word()._replace(bytes_s=self._beside_clients(now))
+        words = (own, *self._siblings.heard())
+        borne = [word.bytes_s for word in words if now - word.client_at <= _ALONE_AFTER_S]
+        return min(borne, default=self._bytes_s_max)
+
+    def _step(self, now: float) -> None:
+        if now - self._step_at >= _STEP_S:
+            self._pace.bytes_s = self.allowed_bytes_s()
+            self._borne_bytes_s = self._beside_clients(now)
+            self._step_at = now
+            self._waits = self._late = 0
+
+    def _word(self) -> Word:
+        client_at = inf if self._clients else self._client_at
+        return Word(inf if self._copies else self._copy_at, client_at, self._borne_bytes_s)
+
+    def _tell(self) -> None:
+        if self._siblings.exist:
+            self._siblings.tell(self._word())
+
+    def _last_copy_at(self) -> float:
+        """Of any gateway of this node."""
+        copy_at = inf if self._copies else self._copy_at
+        for word in self._siblings.heard():
+            copy_at = max(copy_at, word.copy_at)
+        return copy_at
 
     def _beside_clients(self, now: float) -> float:
         """The pace of the next step, by the waits of this one."""
         wanted = self._borne_bytes_s
-        if not self._copies and now - self._copy_at > _ANEW_AFTER_S:
+        if now - self._last_copy_at() > _ANEW_AFTER_S:
             wanted = self._bytes_s_max * _FIRST_SHARE
         elif self._waits:
             is_well = now - self._late_at > _WELL_AFTER_S

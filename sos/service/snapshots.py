@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from sos.clock import Clock, IdSource
     from sos.service.courtesy import Courtesy
     from sos.service.members import MemberAddresses
+    from sos.siblings import Siblings
 
 ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # below DATA/catalog
@@ -75,6 +76,7 @@ class SnapshotServer:
         reader: CatalogReader,
         clock: Clock,
         courtesy: Courtesy,
+        siblings: Siblings,
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.disk_sizes``).
@@ -87,11 +89,10 @@ class SnapshotServer:
         self._reader = reader
         self._clock = clock
         self._courtesy = courtesy
-        self._making = asyncio.Lock()
+        self._siblings = siblings
 
     def serve(self, server: PeerServer) -> None:
         """Take requests on the blob port."""
-        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         server.add_route("GET", ROUTE, self._get)
 
     def remove_leftovers(self) -> None:
@@ -109,7 +110,7 @@ class SnapshotServer:
             await exchange.answer(Status.BAD_REQUEST, "not a token and an offset")
             return
         path = self._directory / f"{exchange.sender}.{token}"
-        async with self._making:
+        async with self._siblings.alone((b"copy of the catalog",)):  # each counts on the free room
             if not path.exists():
                 if int(offset) > 0:
                     await exchange.answer(Status.NOT_HERE)
@@ -155,8 +156,6 @@ class SnapshotServer:
             hit("snapshot.before_rename")
             part.rename(path)
             hit("snapshot.after_rename")
-        except FileExistsError as error:  # by another gateway of this node
-            raise Unavailable("this copy is under way") from error
         except (LmdbError, OSError) as error:  # no room; or a newer fetch of this member removed it
             _stop_for_disk(error, part, self._on_fatal)
             _unlink(part)
@@ -168,6 +167,7 @@ class SnapshotServer:
 
     def _make_room(self, member: NodeId) -> None:
         """Remove copies that nobody reads any more. Raises: Unavailable when too many are left."""
+        self._directory.mkdir(mode=0o700, exist_ok=True)  # a person may have made room
         self._remove_old(_GIVEN_UP_S)
         name, _, _ = member.partition("@")  # it may have been wiped in its last fetch
         for path in self._directory.glob(f"{name}@*"):
@@ -178,7 +178,7 @@ class SnapshotServer:
     def _remove_old(self, unread_s: float) -> None:
         # File times are wall times: at worst a copy is made twice.
         now_s = self._clock.wall_ms() / 1000
-        for path in self._directory.iterdir():
+        for path in self._directory.glob("*"):
             with suppress(FileNotFoundError):
                 if now_s - path.stat().st_mtime > unread_s:
                     path.unlink()
@@ -308,7 +308,7 @@ def _is_offset(text: str) -> bool:
 
 
 def empty_directory(directory: Path) -> None:
-    """Make ``directory``, or remove what a dead process left in it."""
-    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    """Make ``directory``, or remove what a dead process left in it. Raises: OSError, also if its parent was wiped."""
+    directory.mkdir(mode=0o700, exist_ok=True)
     for path in directory.iterdir():
         _unlink(path)

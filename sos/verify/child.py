@@ -1,7 +1,7 @@
 """The part of a verification that reads the catalog by LMDB, in a process of its own: it may die of a signal.
 
-``python -m sos.child PARENT sos.verify.child DIR NODE``: one JSON document a line on standard output,
-``{"finding": ...}``, ``{"progress": ...}``, ``{"facts": ...}`` or ``{"newer": ...}``; the last line is ``{"end": true}``.
+``python -m sos.child PARENT sos.verify.child DIR [NODE]``, without a node for the blobs alone: one JSON document a line on standard output,
+``{"finding": ...}``, ``{"progress": ...}``, ``{"facts": ...}`` or ``{"refusal": ...}``; the last line is ``{"end": true}``.
 """
 
 from __future__ import annotations
@@ -20,18 +20,16 @@ from sos.blob.reading import OpenedFile
 from sos.catalog.audit import audit
 from sos.catalog.environment import (
     DATA_FILE,
-    LmdbError,
     begin,
-    check_length,
+    checked_copy,
     generation_directory,
-    open_copy,
     read_pointer,
 )
 from sos.catalog.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store import check_format, read_boundary
 from sos.catalog.views import View
 from sos.core.snapshots import is_as_installed
-from sos.errors import Corruption, MadeByNewer
+from sos.errors import Corruption, MadeByNewer, Shortage
 from sos.verify.findings import FINDINGS_MAX, Finding
 from sos.verify.readonly import ReadOnlyDisk
 
@@ -58,9 +56,9 @@ class Teller:
     def facts(self, **facts: str | int) -> None:
         self._write({"facts": facts})
 
-    def newer(self, why: str) -> None:
-        """The catalog cannot be verified by this release."""
-        self._write({"newer": why})
+    def refusal(self, why: str) -> None:
+        """The catalog cannot be verified: not by this release, or not now."""
+        self._write({"refusal": why})
 
     def end(self) -> None:
         for part, count in self._counts.items():
@@ -76,28 +74,29 @@ class Teller:
 
 def main() -> None:
     """The child's whole life."""
-    directory, node = Path(sys.argv[1]), NodeId(sys.argv[2])
+    directory = Path(sys.argv[1])
     os.nice(5)
     teller = Teller()
     try:
-        _verify_catalog(directory, node, teller)
-    except MadeByNewer as error:
-        teller.newer(str(error))
-    except (Corruption, LmdbError) as error:
+        if len(sys.argv) > 2:
+            _verify_catalog(directory, NodeId(sys.argv[2]), teller)
+        elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway ever ran
+            verify_blobs_alone(directory, teller)
+    except (MadeByNewer, Shortage) as error:
+        teller.refusal(str(error))
+    except Corruption as error:
         teller.finding("catalog", "", str(error))
         verify_blobs_alone(directory, teller)
     teller.end()
 
 
 def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
-    """The records, then the blobs that they name. Raises: Corruption, LmdbError: the catalog cannot be read."""
+    """The records, then the blobs that they name. Raises: Corruption, Shortage: the catalog cannot be read."""
     generation = read_pointer(directory / "catalog")
     path = generation_directory(directory / "catalog", generation) / DATA_FILE
     if not path.exists():
         raise Corruption(f"{path.relative_to(directory)} is missing")
-    environment = open_copy(path)
-    try:
-        check_length(environment, path)
+    with checked_copy(path) as environment:
         rows: int = environment.stat()["entries"]
         transaction = begin(environment)
         with View(transaction, generation) as view:
@@ -117,8 +116,6 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
                 lambda done: teller.progress("catalog", done, rows, "records"),
             )
             _verify_blobs(directory, node, view, teller)
-    finally:
-        environment.close()
 
 
 # --- blobs ----------------------------------------------------------------------------------------
@@ -157,18 +154,18 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
 def verify_blobs_alone(directory: Path, teller: Teller) -> None:
     """Every blob file by its own checksums: the catalog cannot say which ones must be here."""
     disk = ReadOnlyDisk()
-    count = 0
-    for blob in _files(directory, teller):
-        count += 1
+    blobs = list(_files(directory, teller))
+    for count, blob in enumerate(blobs, start=1):
         try:
             opened = OpenedFile(disk, blob_path(str(directory / "blobs"), blob), blob)
             try:
                 opened.verify_all()
             finally:
                 opened.close()
-        except (Corruption, FileNotFoundError) as error:
+        except (Corruption, OSError) as error:
             teller.finding("blobs", _below(directory, blob), str(error))
-    teller.facts(replicas=count)
+        teller.progress("blobs", count, len(blobs), "files")
+    teller.facts(replicas=len(blobs))
 
 
 def _named(view: View) -> Iterator[BlobRecord]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.child import child_command
+from sos.disk_errors import shut_out_of
 from sos.errors import (
     DAMAGE_NOTE_NAME,
     REJOIN_ADVICE,
@@ -65,6 +66,8 @@ def verify_directory(
 ) -> Report:
     """Read everything in the data directory of a stopped node. Raises: NotVerifiable."""
     with _locked(path):
+        if (closed := shut_out_of(path, os.R_OK)) is not None:
+            raise NotVerifiable(f"{closed} may not be read by this user: see who owns it")
         try:
             return _Verification(path, on_progress, on_finding).run()
         except MadeByNewer as error:
@@ -124,13 +127,17 @@ class _Verification:
 
     def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
         if (self._path / "catalog" / "current").exists():
-            self._catalog_and_blobs(identity)
+            how = self._run_child(identity.node)
             self._check_fit(identity, journal)
+            if how is None:
+                return
+            self._damage("catalog", "catalog", f"reading it, or a blob that it names, ended {how}")
         elif self._report.facts.get("journal_last", 0) > 1 or self._report.facts.get("term", 0) > 0:
             self._damage(
                 "catalog", "catalog/current", "missing, and the journal beside it is not empty"
             )
-            self._note("blobs", "blobs", "not read: only the catalog says what they should be")
+        if (how := self._run_child()) is not None:
+            self._damage("blobs", "blobs", f"reading them ended {how}")
 
     def _found(self, finding: Finding) -> None:
         self._report.findings.append(finding)
@@ -236,10 +243,11 @@ class _Verification:
             self._note("journal", "journal", what)
         return journal
 
-    def _catalog_and_blobs(self, identity: Identity) -> None:
+    def _run_child(self, *node: str) -> str | None:
+        """The catalog of ``node`` and its blobs; without one, the blobs alone. How it ended, if not in order."""
         is_whole = False
         with subprocess.Popen(  # noqa: S603 - our own interpreter and module names
-            child_command("sos.verify.child", str(self._path), identity.node),
+            child_command("sos.verify.child", str(self._path), *node),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -250,11 +258,10 @@ class _Verification:
                 is_whole = self._take(json.loads(line)) or is_whole
             _, complaint = process.communicate()
         if is_whole and process.returncode == 0:
-            return
+            return None
         last = " ".join(complaint.split())[-_ERROR_CHARS:]
         code = process.returncode
-        how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
-        self._damage("catalog", "catalog", f"reading it, or a blob that it names, ended {how}")
+        return f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
 
     def _take(self, document: dict[str, Any]) -> bool:
         """One line of the child; True for the last. Raises: NotVerifiable."""
@@ -264,8 +271,8 @@ class _Verification:
             self._on_progress(Progress(**document["progress"]))
         elif "facts" in document:
             self._report.facts |= document["facts"]
-        elif "newer" in document:
-            raise NotVerifiable(document["newer"])
+        elif "refusal" in document:
+            raise NotVerifiable(document["refusal"])
         return "end" in document
 
     def _check_fit(self, identity: Identity, journal: FileJournal | None) -> None:

@@ -1,7 +1,7 @@
 """A disk that can only be read: what reads a directory at start reads it here, and repairs nothing.
 
 Writes are swallowed, not refused: a start makes its repairs before it goes on to judge, and what it would have
-written it never reads back.
+written it never reads back, though it may open it again.
 """
 
 from __future__ import annotations
@@ -61,16 +61,21 @@ class ReadOnlyDisk(SystemLooks):
 
     def __init__(self, on_read: Callable[[int], None] = lambda _: None) -> None:
         self._on_read = on_read
+        self._seeming: set[str] = set()  # files that only seem to have been made
 
     def create(self, path: str) -> ReadOnlyFile:
+        self._seeming.add(path)
         return ReadOnlyFile(None, self._on_read)
 
     def open(self, path: str, *, writable: bool = False) -> ReadOnlyFile:
+        if path in self._seeming:
+            return ReadOnlyFile(None, self._on_read)
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         return ReadOnlyFile(SystemFile(descriptor, path), self._on_read)
 
     def rename(self, old: str, new: str) -> None:
-        """Nothing."""
+        if old in self._seeming:
+            self._seeming.add(new)
 
     def unlink(self, path: str) -> None:
         """Nothing."""

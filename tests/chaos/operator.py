@@ -49,7 +49,7 @@ class Operator:
         with self._cluster as cluster:
             cluster.start()
             make_bucket(cluster.nodes[0])
-            with Load(cluster.nodes) as load:
+            with Load(cluster.nodes, is_patient=self._faults) as load:
                 while True:
                     self._round(load)
                     assert not load.failures, load.failures

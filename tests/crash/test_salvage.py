@@ -8,14 +8,15 @@ import os
 import re
 import shutil
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import lmdb
 import pytest
 
-from sos.blob.layout import prepare_directories
+from sos.blob.layout import blob_path, prepare_directories
 from sos.catalog import keys
 from sos.catalog.codec import encode_formation
 from sos.catalog.commands import ReportHolders
@@ -23,22 +24,24 @@ from sos.catalog.model import FormationRecord
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
 from sos.cli.recover import _picture
+from sos.cli.rejoin import rejoin
 from sos.clock import ManualClock, SystemIds
 from sos.core.recovery import Survey, listed_members, recover
 from sos.core.salvage import Use
 from sos.core.snapshots import encode_point
 from sos.disk import SystemDisk
-from sos.errors import EXIT_DAMAGE, StartRefused
+from sos.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.limits import MIB
 from sos.raft import quarantine
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import NO_OP
 from sos.raft.epochs import count_of
-from sos.raft.identity import MARK_NAME, PARTS, DataDirectory, read_identity
+from sos.raft.identity import MARK_NAME, PARTS, DataDirectory, lock_directory, read_identity
 from sos.raft.journal import open_journal
 from sos.raft.quarantine import Note
 from sos.raft.snapshot import SnapshotPoint, check_attached
 from sos.verify.directory import verify_directory
+from sos.verify.findings import Progress
 from tests.unit.catalog_samples import (
     ROOT,
     Log,
@@ -308,6 +311,60 @@ def test_a_command_that_was_cut_short_is_repeated(
             return
 
 
+def test_a_follower_that_was_cut_short_stays_in_the_epoch_of_the_others(tmp_path: Path) -> None:
+    """P16: with the note of its damage left over, the repeated command began another epoch, and ended the others."""
+    for at in itertools.count():
+        path = tmp_path / str(at)
+        path.mkdir()
+        _member(path, first=3)
+        _note(path)
+        follow = partial(recover, path=str(path), only=["n1", "n2"], is_sure=True, begun=1)
+        try:
+            follow(_DyingDisk(at), clock=ManualClock())
+        except _Killed:
+            follow(SystemDisk(), clock=ManualClock())
+            assert _epoch(path) == 1
+        else:
+            assert at > 1
+            return
+
+
+def test_rejoin_touches_nothing_of_a_node_that_started_while_it_asked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A supervisor tries again every few seconds; the look for the members cleans up as a start does."""
+    _member(tmp_path)
+    coming = tmp_path / "catalog" / "incoming" / "copy"
+    coming.parent.mkdir()
+    coming.touch()
+
+    with ExitStack() as running:
+
+        def start(_: str) -> None:
+            running.enter_context(closing(lock_directory(SystemDisk(), str(tmp_path))))
+
+        monkeypatch.setattr("sos.cli.rejoin.confirm", start)
+        with pytest.raises(StartRefused, match="in use"):
+            rejoin([str(tmp_path)], standalone_mode=False)
+
+    assert coming.exists()
+
+
+def test_verify_reads_the_blobs_that_an_emptied_member_kept(tmp_path: Path) -> None:
+    """They may be the last copies; and a journal that no start has made yet is no damage."""
+    _member(tmp_path)
+    prepare_directories(str(tmp_path / "blobs"))
+    rotten = Path(blob_path(str(tmp_path / "blobs"), blob_id(1)))
+    rotten.write_bytes(b"rot" * 99)
+    rejoin([str(tmp_path), "--force", "--yes"], standalone_mode=False)
+    told: list[Progress] = []
+
+    report = verify_directory(tmp_path, on_progress=told.append)
+
+    assert [tmp_path / one.where for one in report.findings if one.is_damage] == [rotten]
+    assert told[-1].done == told[-1].total == 1
+
+
 @pytest.mark.parametrize(
     "damage", [lambda _: None, _damage_catalog, _damage_journal, _damage_identity]
 )
@@ -367,6 +424,22 @@ def test_rot_beside_a_copy_that_was_installed_long_ago_is_no_damage(tmp_path: Pa
     _member(tmp_path)
     (tmp_path / "catalog" / "1" / "boundary").write_bytes(b"rot" * 10)
     assert _recover(tmp_path, is_sure=False).salvage is None
+
+
+def test_no_process_for_the_first_look_is_a_shortage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: a start under a limit of processes ended with a traceback."""
+    _member(tmp_path)
+
+    def fork() -> int:
+        raise OSError(errno.EAGAIN, "Resource temporarily unavailable")
+
+    monkeypatch.setattr(os, "fork", fork)
+    with pytest.raises(StartRefused) as refused:
+        _recover(tmp_path)
+
+    assert refused.value.exit_code == EXIT_SHORT
 
 
 def test_a_sector_that_cannot_be_read_tells_nothing(

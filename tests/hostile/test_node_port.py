@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
+import select
 import socket
 import struct
 import sys
 import tracemalloc
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import ClassVar
 
@@ -404,6 +405,27 @@ def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
                 lambda: len(os.listdir("/proc/self/fd")) <= descriptors, "descriptors are back"
             )
             assert ("-", two.id) not in one.handler.events
+
+    uvloop.run(scenario())
+
+
+def test_a_flood_from_one_host_does_not_push_out_a_peer_in_its_handshake() -> None:
+    """faults.md 86: the oldest gave way, and under a steady flood that is always the peer."""
+
+    async def scenario() -> None:
+        async with _pair() as (one, _):
+            peer = await Raw.dial(one)
+            with ExitStack() as stack:
+                address = one.listener.getsockname()
+                flood = [
+                    stack.enter_context(socket.create_connection(address, 5, ("127.0.0.2", 0)))
+                    for _ in range(70)
+                ]
+                await until(lambda: len(select.select(flood, [], [], 0)[0]) >= 6, "some give way")
+
+                await peer.shake_hands()
+
+                await until(lambda: node_id("n7") in one.transport.connected(), "it is let in")
 
     uvloop.run(scenario())
 

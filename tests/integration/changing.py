@@ -19,6 +19,14 @@ from tests.integration.cluster import REPOSITORY, ROOT_SECRET_KEY, Cluster, Test
 from tests.integration.stores import BUCKET, KIB, ROOT, content
 from tests.load.client import Connection, ConnectionLost
 
+RETRY_PAUSES_S = (
+    0.1,
+    0.2,
+    0.4,
+    0.8,
+    1.6,
+    0.0,
+)  # after each attempt: about what clients do by themselves
 _SIZES = (100, 70 * KIB)
 
 
@@ -96,7 +104,9 @@ def address_of(node: TestNode) -> str:
 class Load:
     """Puts and gets on whatever nodes are named now; 503 and a lost connection are asked again, as a client does."""
 
-    def __init__(self, nodes: Sequence[TestNode]) -> None:
+    def __init__(self, nodes: Sequence[TestNode], *, is_patient: bool = False) -> None:
+        """``is_patient``: beside faults, which may take a majority away for longer than a client tries."""
+        self._pauses_s = (0.05,) * 200 if is_patient else RETRY_PAUSES_S
         self.stored: dict[str, bytes] = {}
         self.failures: list[str] = []
         self.retries = 0
@@ -132,7 +142,7 @@ class Load:
             await asyncio.sleep(0.02)  # a small load: the machine is shared
 
     async def _until_done(self, method: str, key: str, body: bytes) -> bytes | None:
-        for attempt in range(200):
+        for attempt, pause_s in enumerate(self._pauses_s):
             ports = self._ports
             connection = Connection("127.0.0.1", ports[attempt % len(ports)], ROOT)
             try:
@@ -147,8 +157,8 @@ class Load:
                 self.failures.append(f"{method} {key}: {answer.status} {answer.body[:300]!r}")
                 return None
             self.retries += 1
-            await asyncio.sleep(0.05)
-        self.failures.append(f"{method} {key}: no answer in 200 attempts")
+            await asyncio.sleep(pause_s)
+        self.failures.append(f"{method} {key}: no answer in {len(self._pauses_s)} attempts")
         return None
 
 

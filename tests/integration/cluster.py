@@ -231,7 +231,7 @@ class Cluster:
             *("--data", str(node.data), "--name", node.name),
             *(node.origin or ("--seeds", self.seeds)),
             *("--s3", f"{node.host}:{node.s3_port}", "--admin", f"{node.host}:{node.admin_port}"),
-            *("--gateways", "1", *node.flags),
+            *("--gateways", os.environ.get("SOS_TEST_GATEWAYS", "1"), *node.flags),
         ]
 
     def new_node(self, name: str, *, join: Sequence[TestNode]) -> TestNode:

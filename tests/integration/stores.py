@@ -56,6 +56,7 @@ def request(
     body: bytes = b"",
     headers: tuple[tuple[str, str], ...] = (),
     timeout_s: float = 30.0,
+    on_sent: Callable[[], object] = lambda: None,
 ) -> Reply:
     """One signed request. Raises: OSError when no answer came (then the outcome is unknown)."""
     host = f"{node.host}:{node.s3_port}"
@@ -71,6 +72,7 @@ def request(
     )
     with socket.create_connection((node.host, node.s3_port), timeout=timeout_s) as connection:
         connection.sendall(head + body)
+        on_sent()
         response = http.client.HTTPResponse(connection, method=method)
         try:
             response.begin()

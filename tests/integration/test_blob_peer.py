@@ -14,7 +14,8 @@ import struct
 import threading
 import tracemalloc
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -52,6 +53,7 @@ from sos.limits import (
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
 )
+from tests.faults.names import NAME, slow_names
 from tests.integration.blob_bed import (
     CLUSTER,
     DeafPeer,
@@ -451,6 +453,58 @@ async def _reaches(node: Node, other: Node) -> bool:
     except (PeerUnreachable, PeerRefused):
         return False
     return True
+
+
+def test_strangers_that_take_every_place_give_way_to_a_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Fault 86: whoever came after them was closed, and they could come again and again."""
+    monkeypatch.setattr("sos.blob.peer.STRANGERS_MAX", 8)
+
+    async def test(made: list[Node]) -> None:
+        one, two = made
+        host, port = one.address.address.split(":")
+        with ExitStack() as stack:
+            for _ in range(20):
+                stack.enter_context(socket.create_connection((host, int(port))))
+            assert await _reaches(two, one)
+
+    run(tmp_path, 2, test)
+
+
+def test_a_slow_name_server_keeps_no_member_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first one of resolv.conf is dead: each look-up takes longer than a connection may."""
+    monkeypatch.setattr(peer_client, "PEER_CONNECT_S_MAX", 0.5)
+    turns = slow_names(monkeypatch)
+
+    async def test(made: list[Node]) -> None:
+        one, two = made
+        one.address = replace(one.address, address=one.address.address.replace("127.0.0.1", NAME))
+        assert not await _reaches(two, one)
+        turns.release()  # the only answer in this test, and it comes too late
+        await until(lambda: not two.peers.is_suspect(one.id))
+        assert await _reaches(two, one)
+
+    run(tmp_path, 2, test)
+
+
+def test_a_silent_address_does_not_hide_the_next_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As a name with an address of IPv6 that a firewall drops: the cluster formed, and no blob arrived."""
+    found = [(socket.AF_INET, 0, 0, "", (ip, 0)) for ip in ("127.0.0.2", "127.0.0.1")]
+
+    async def test(made: list[Node]) -> None:
+        one, two = made
+        silent = ("127.0.0.2", int(one.address.address.partition(":")[2]))
+        with socket.create_server(silent, backlog=0), socket.create_connection(silent):
+            monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+            one.address = replace(one.address, address=f"{NAME}:{silent[1]}")
+            assert await _reaches(two, one)
+
+    run(tmp_path, 2, test)
 
 
 def test_silent_strangers(tmp_path: Path) -> None:

@@ -203,3 +203,10 @@ def test_a_formed_node_warns_and_lives_on(tmp_path: Path, restarts: bool) -> Non
             )
         assert off.request("PUT").status in (200, 409)
         assert off.request("PUT", "key", b"body").status == 200
+
+        def is_forgotten() -> bool:
+            told = [node.status() for node in cluster.nodes]
+            return all(one is not None and "clock" not in str(one["warnings"]) for one in told)
+
+        off.shift(0)
+        cluster.wait(is_forgotten, "nobody warns of a clock that was set right")

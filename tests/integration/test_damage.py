@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Barrier
 
 import lmdb
 import pytest
@@ -13,11 +15,14 @@ import pytest
 from sos.blob.format import FOOTER_BYTES
 from sos.catalog import keys
 from tests.compat.raw import Credentials, RawClient
+from tests.faults.capabilities import needs
+from tests.faults.strace import injected
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
     KIB,
     MIB,
+    Reply,
     blob_file,
     blob_of,
     catalog_view,
@@ -113,6 +118,23 @@ def test_a_damaged_replica_is_answered_from_another_and_made_again(
     assert times_quarantined(node, path) == (0 if name == "deleted" else 1)
     wait_in_sync(cluster, node)
     _check_answers(node, key, body)
+
+
+@needs("strace")
+def test_a_replica_that_its_disk_does_not_give_is_answered_from_another(cluster: Cluster) -> None:
+    """Scenario 41: no client sees an error."""
+    node, key = cluster.nodes[1], "unreadable"
+    body = content(key, SIZE)
+    put_ok(node, key, body)
+    wait_in_sync(cluster, node)
+    path, reads = blob_file(node, blob_of(node, key)), "pread64,preadv,preadv2:error=EIO"
+
+    with injected(node.children()["gateway-0"], reads, path=path) as injection:
+        _check_answers(node, key, body)
+        assert injection.hits()
+
+    cluster.wait(lambda: is_sound(node, key), "it has a good replica")
+    wait_in_sync(cluster, node)
 
 
 def test_two_replicas_swapped_with_each_other(cluster: Cluster) -> None:
@@ -242,6 +264,27 @@ def _put_in_parts(node: TestNode, key: str, body: bytes) -> None:
         assert b"<ETag>" in client.request("POST", path, query=[upload], body=document).body
 
 
+def _get_at_once(node: TestNode, asked: list[tuple[str, str]]) -> list[Reply]:
+    """GETs of keys, each with a query, that have all arrived before the first is looked at: that one ends the node."""
+    gateways = [pid for name, pid in node.children().items() if name != "core"]
+
+    def tell_gateways(number: int) -> None:
+        for pid in gateways:
+            os.kill(pid, number)
+
+    sent = Barrier(len(asked), action=lambda: tell_gateways(signal.SIGCONT), timeout=30)
+
+    def ask(key: str, query: str) -> Reply:
+        try:
+            return request(node, "GET", f"/{BUCKET}/{key}", query=query, on_sent=sent.wait)
+        except OSError as error:
+            raise AssertionError(f"P7: no answer for {key}\n{node.log_tail()}") from error
+
+    tell_gateways(signal.SIGSTOP)
+    with ThreadPoolExecutor(len(asked)) as threads:
+        return list(threads.map(ask, *zip(*asked, strict=True)))
+
+
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:
@@ -259,16 +302,15 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
-    # All before the first report of the damage ends the core.
-    with ThreadPoolExecutor(5) as threads:
-        version = threads.submit(request, node, "GET", f"/{BUCKET}/body", query="versionId=null")
-        part = threads.submit(request, node, "GET", f"/{BUCKET}/parts", query="partNumber=1")
-        replies = list(threads.map(lambda key: get(node, key), bodies))
+    version, part, *replies = _get_at_once(
+        node,
+        [("body", "versionId=null"), ("parts", "partNumber=1"), *((key, "") for key in bodies)],
+    )
 
     for (key, body), reply in zip(bodies.items(), replies, strict=True):
         assert (reply.status, reply.body) == (200, body)
         assert reply.headers["etag"] == etags[key]
-    assert (version.result().body, part.result().body) == (bodies["body"], bodies["parts"])
+    assert (version.body, part.body) == (bodies["body"], bodies["parts"])
 
     def has_stopped() -> bool:
         return '"exit_code": 76' in node.log_path.read_text()

@@ -142,14 +142,18 @@ def test_a_disk_that_small_objects_filled_takes_large_ones_after_their_deletion(
             """The first refusals come for a journal that is not cut back to its eighth of the disk yet."""
             assert _fill(node, content("inline", 16 * KIB), stored).status == 503
             (catalog,) = node.data.glob("catalog/*/data.mdb")
-            return catalog.stat().st_size > 14 * MIB
+            # Up to 3.125 MiB each stay free on a low disk, and with the journal: it may end at 13.7 MiB.
+            return catalog.stat().st_size > 13.5 * MIB
 
         until(is_filled, "the catalog has the disk", 60.0)
         for key in list(stored)[1:]:
             delete_ok(node, key)
             del stored[key]
 
-        check_all(alone, stored | _back_within([node], "back"))
+        stored |= _back_within([node], "back")
+        for number in range(5):  # more than the journal could give back
+            stored |= _back_within([node], f"more-{number}")
+        check_all(alone, stored)
         assert _pids(alone) == processes, "nothing was restarted"
 
 

@@ -13,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from sos.cli.doctor import diagnose
 from tests.integration.cluster import REPOSITORY, Cluster, TestNode
+from tests.integration.stores import get, make_bucket, put_ok
 
 DEPLOY = REPOSITORY / "docs" / "deploy"
 _NAME = re.compile(r"\bsos_[a-z0-9_]*[a-z0-9]\b(?!_\*)")
@@ -51,6 +53,45 @@ def test_every_metric_that_the_documents_name_is_exported(cluster: Cluster, path
 
 def _family(name: str) -> str:
     return re.sub(r"_(bucket|sum|count|total)$", "", name)
+
+
+def _samples(node: TestNode, name: str, *labels: str) -> list[float]:
+    lines = [line for line in node.admin("/metrics")[1].splitlines() if line.startswith(name + "{")]
+    return [float(line.split()[-1]) for line in lines if all(one in line for one in labels)]
+
+
+def test_the_metrics_count_what_happened(cluster: Cluster) -> None:
+    """A family without samples, or with wrong ones, fires no alert either."""
+    leader = cluster.leader()
+    make_bucket(leader)
+    for key in ("one", "two"):
+        put_ok(leader, key, b"12345")
+    assert get(leader, "none").status == 404
+    cluster.wait_in_sync()
+
+    total = "sos_s3_requests_total"
+    assert sum(_samples(leader, total, '"PutObject"', '"200"')) == 2
+    assert sum(_samples(leader, total, '"GetObject"', '"404"')) == 1
+    assert sum(_samples(leader, "sos_s3_request_seconds_count", '"PutObject"')) == 2
+    for name in ("barrier", "commit", "journal_sync"):
+        assert sum(_samples(leader, f"sos_{name}_seconds_sum")) > 0, name
+    assert _samples(leader, "sos_catalog_object_bytes") == [10]
+    for name in ("reachable", "in_sync", "applied_index", "disk_free_bytes"):
+        assert [value > 0 for value in _samples(leader, f"sos_member_{name}")] == [True] * 3, name
+    for name in ("blobs_owed", "bytes_owed", "disk_low", "disk_full"):
+        assert _samples(leader, f"sos_member_{name}") == [0] * 3, name
+
+
+def test_a_catalog_that_was_removed_under_a_running_node_is_told(cluster: Cluster) -> None:
+    """The node goes on with the open file, and all looked well until its next start."""
+    node = cluster.nodes[0]
+    (file,) = node.data.glob("catalog/*/data.mdb")
+    aside = file.rename(cluster.directory / file.name)
+    status = node.status()
+    aside.rename(file)
+
+    assert status is not None
+    assert [one for one in diagnose(status) if f"{file} is gone" in one.what]
 
 
 def test_the_dashboard_is_json_that_grafana_imports() -> None:

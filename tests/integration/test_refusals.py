@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -271,6 +272,7 @@ def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster:
         with ExitStack() as stack:
             _newcomers(node, 40, stack)  # accept itself fails
             put_ok(other, "while-exhausted", LARGE)
+            until(lambda: blob_of(node, "while-exhausted"), "its catalog goes on", 10.0)
     finally:
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, before)
     put_ok(node, "after-exhaustion", LARGE)
@@ -305,20 +307,34 @@ def test_handshakes_that_never_come_leave_descriptors_for_blobs(tmp_path: Path) 
             assert later.request("GET", "/bucket/blob").body == LARGE
 
 
-def test_a_core_without_descriptors_does_not_blame_its_disk(tmp_path: Path) -> None:
-    """Scenario 44: it cannot open its vote; after two such ends with 74 it would have refused to start."""
+def test_a_core_without_descriptors_comes_back_and_does_not_blame_its_disk(tmp_path: Path) -> None:
+    """Scenario 44: strangers leave it some for its vote. Without any it ends with 75, not 74, and is started again."""
     with Cluster(tmp_path) as three:
         three.start()
         leader = three.leader()
-        node = next(one for one in three.nodes if one is not leader)
-        assert node.process is not None
-        resource.prlimit(node.children()["core"], resource.RLIMIT_NOFILE, (3, 3))
+        node, other = (one for one in three.nodes if one is not leader)
+        core = node.children()["core"]
+        resource.prlimit(core, resource.RLIMIT_NOFILE, (64, 64))
+        with ExitStack() as stack:
+            for port in (node.node_port, node.admin_port):
+                crowd = [
+                    stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=5.0))
+                    for _ in range(70)
+                ]
+                until(partial(_are_closed, crowd, 60), "all but a few give way", 3.0)
+            assert len(os.listdir(f"/proc/{core}/fd")) < 56
+        resource.prlimit(core, resource.RLIMIT_NOFILE, (3, 3))
 
         leader.kill()
 
-        assert node.process.wait(timeout=30) == EXIT_SHORT
-        node.process = None
+        until(lambda: '"exit_code": 75' in node.log_path.read_text(), "it ends", 30.0)
+        three.wait_ready([node, other])
+        assert node.children()["core"] != core
         assert not (node.data / "blobs" / "disk-errors").exists()
+
+
+def _are_closed(silent: list[socket.socket], count: int) -> bool:
+    return len(select.select(silent, [], [], 0)[0]) >= count
 
 
 def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -> None:

@@ -106,12 +106,13 @@ def test_one_of_many_racing_creators_wins(cluster: Cluster) -> None:
 @pytest.mark.parametrize("harm", ["flipped bit", "cut short", "missing"])
 def test_a_bad_local_replica_is_answered_from_another_member(cluster: Cluster, harm: str) -> None:
     """A GET never returns wrong bytes: the other members serve within the same response (issue, item 9)."""
-    before = {path for node in cluster.nodes for path in blob_files(node)}
+    # By name: the replica that was harmed before may come back only now.
+    before = {path.name for node in cluster.nodes for path in blob_files(node)}
     key = harm.replace(" ", "-")
     assert ask(cluster.nodes[0], "PUT", f"/{BUCKET}/{key}", body=LARGE).status == 200
     node = cluster.nodes[1]
     (path,) = cluster.wait(
-        lambda: [path for path in blob_files(node) if path not in before],
+        lambda: [path for path in blob_files(node) if path.name not in before],
         "node 2 holds the new blob",
     )
     if harm == "missing":

@@ -23,6 +23,7 @@ from sos.raft.epochs import next_epoch
 from sos.raft.handshake import Refusal, RefusalCode
 from sos.raft.links import TransportSettings
 from sos.raft.messages import MessageRefused
+from tests.faults.names import NAME, slow_names
 from tests.faults.simdisk import SimDisk
 from tests.integration.nodeports import (
     CLUSTER,
@@ -666,7 +667,7 @@ def test_a_name_is_resolved_off_the_loop(run: Run, monkeypatch: pytest.MonkeyPat
         look_ups.append(host)
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port))]
 
-    monkeypatch.setattr("sos.raft.dialing.socket.getaddrinfo", resolve)
+    monkeypatch.setattr("socket.getaddrinfo", resolve)
 
     async def scenario() -> None:
         one, two = make_node("n1"), make_node("n2")
@@ -679,6 +680,26 @@ def test_a_name_is_resolved_off_the_loop(run: Run, monkeypatch: pytest.MonkeyPat
         await close_all(one, two)
 
     run(scenario())
+
+
+def test_an_address_that_came_too_late_serves_the_next_attempt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """With look-ups of just over a second, each answer came between two attempts, and nobody ever connected."""
+    monkeypatch.setattr(dialing, "PEER_CONNECT_S_MAX", 0.5)
+    turns = slow_names(monkeypatch)
+
+    async def scenario() -> None:
+        one, two = make_node("n1"), make_node("n2")
+        one.transport.set_peers({"n2": f"{NAME}:{two.listener.getsockname()[1]}"})
+        await two.transport.start()
+        await one.transport.start()
+        await until(lambda: "no answer" in str(one.transport.status()[0].trouble), "too late")
+        turns.release()
+        await connected(one, two)
+        await close_all(one, two)
+
+    asyncio.run(scenario())
 
 
 def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:

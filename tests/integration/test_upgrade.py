@@ -23,7 +23,7 @@ from sos.cli.doctor import diagnose
 from sos.errors import EXIT_USAGE
 from sos.levels import FOURTH, LEVEL
 from sos.verify.directory import NotVerifiable, verify_directory
-from tests.integration.changing import member_done
+from tests.integration.changing import RETRY_PAUSES_S, member_done
 from tests.integration.cluster import REPOSITORY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
@@ -43,7 +43,6 @@ PREVIOUS = Path(__file__).parents[1] / "upgrade" / "previous"
 PREVIOUS_VERSION = "0.1.0"
 NEXT = LEVEL + 1  # of the release after this one
 SIZES = (200, 30 * KIB)  # an inline body, a blob
-ATTEMPTS = 6  # about what clients do by themselves
 PERIOD_S = 0.04
 
 
@@ -99,11 +98,11 @@ class Load:
             number += 1
 
     def _put(self, number: int, key: str, body: bytes) -> bool:
-        for attempt in range(ATTEMPTS):
+        for attempt, pause_s in enumerate(RETRY_PAUSES_S):
             node = self._nodes[(number + attempt) % len(self._nodes)]
             if put(node, key, body) == 200:
                 return True
-            self._is_over.wait(0.1 * 2**attempt)
+            self._is_over.wait(pause_s)
         return False
 
 

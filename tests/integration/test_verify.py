@@ -46,9 +46,9 @@ class Stopped:
     running_code: int
 
 
-def _run(path: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+def _run(path: Path, *flags: str, prefix: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "sos", "verify", str(path), *flags],
+        [*prefix, sys.executable, "-m", "sos", "verify", str(path), *flags],
         cwd=REPOSITORY,
         capture_output=True,
         text=True,
@@ -119,7 +119,7 @@ def test_a_sound_directory_is_clean_and_stays_as_it_is(stopped: Stopped) -> None
     assert document["checked"]["replicas"] == 3
     assert document["checked"]["applied_index"] == document["checked"]["journal_last"]
     assert _picture(stopped.data) == before
-    assert stopped.running_code == 1
+    assert stopped.running_code == 2
     assert "in use by a running node" in stopped.running
     assert len(stopped.running.splitlines()) == 1
 
@@ -262,9 +262,22 @@ def test_what_is_no_damage_is_a_note(stopped: Stopped, tmp_path: Path) -> None:
         assert word in notes
 
 
+def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
+    """For a lack of rights or of memory a person would have emptied a sound node."""
+    short = _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}"))
+    no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
+    (stopped.data / "blobs" / "00").chmod(0)
+    shut_out = _run(stopped.data, prefix=no_root if os.geteuid() == 0 else ())
+    (stopped.data / "blobs" / "00").chmod(0o700)
+
+    for done, word in ((short, "memory"), (shut_out, "blobs/00")):
+        assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
+        assert word in done.stderr
+
+
 @pytest.mark.parametrize("make", ["missing", "file", "empty"])
 def test_what_is_no_directory_of_a_node(tmp_path: Path, make: str) -> None:
-    """Bad input: one line, exit code 1, nothing written."""
+    """Bad input: one line, exit code 2 (1 would say "damaged"), nothing written."""
     path = tmp_path / "other"
     if make == "file":
         path.write_text("x")
@@ -273,7 +286,7 @@ def test_what_is_no_directory_of_a_node(tmp_path: Path, make: str) -> None:
 
     done = _run(path)
 
-    assert done.returncode == 1
+    assert done.returncode == 2
     assert done.stdout == ""
     assert done.stderr.startswith("sos: ")
     assert len(done.stderr.splitlines()) == 1

@@ -53,6 +53,12 @@ def _has_seen_all(judge: Judge) -> bool:
     return bool(judge.joined) and all(judge.answers[one] >= ANSWERS_MIN for one in Property)
 
 
+def _has_caught(broken: Property, judge: Judge) -> bool:
+    """Several times: a run shows the plainest of its finds, and one history in a hundred has no short part."""
+    is_plain = broken is Property.MULTIPART  # half an object is wrong without any history
+    return broken in judge.broken() and (is_plain or judge.unexplained >= 4)
+
+
 @pytest.fixture(scope="module")
 def reports() -> dict[Property | None, Report]:
     """All at the same time: they wait more than they compute."""
@@ -61,7 +67,7 @@ def reports() -> dict[Property | None, Report]:
         return await asyncio.gather(
             _judge(MemoryStore(has_own_etags=True), _has_seen_all),
             *(
-                _judge(liar(MemoryStore()), lambda judge, one=one: one in judge.broken())  # type: ignore[misc]
+                _judge(liar(MemoryStore()), partial(_has_caught, one))
                 for one, liar in LIARS.items()
             ),
         )
@@ -89,7 +95,7 @@ def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
     finding = next(one.finding for one in report.rulings if one.property is broken)
     assert finding is not None
-    assert len(finding.violation.ops) <= 4
+    assert len(finding.violation.ops) <= 4, finding.violation.ops
 
 
 def test_a_cache_that_outlives_the_rest_loses_nothing() -> None:

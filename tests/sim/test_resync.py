@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import pytest
 
 from sos.blob.format import file_bytes
 from sos.blob.layout import blob_path
 from sos.blob.peer_client import PeerClient
-from sos.catalog.model import NodeId
+from sos.catalog.commands import Command
+from sos.catalog.model import AccessKeyId, NodeId, WriteCondition
+from sos.gateway import UseCases
 from sos.limits import KIB, MIB
+from sos.service.access import ADMISSION, Admission
+from sos.service.requests import Target
 from tests.crash.calls import Run
+from tests.sim.nodes.clients import BUCKET
+from tests.sim.nodes.cluster import ACCESS_KEY
 from tests.sim.nodes.machine import Machine
 
 _SIZES: Final = {"small": [20 * KIB] * 130, "large": [3 * MIB] * 6}
@@ -129,3 +136,57 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
     assert any(blobs == 0 and done > 0 for blobs, done in shown), shown
     assert shown == sorted(shown)
     assert shown[-1][1] <= 16 * MIB
+
+
+@pytest.mark.parametrize("are_late", [False, True])
+def test_copies_are_slow_only_while_clients_are_late(run: Run, are_late: bool) -> None:
+    """Scenario 58, from the waits of clients to the bytes on the wire: 0.4 and 1.3 virtual seconds."""
+    cluster, (leader, source, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    cluster.streams.delay_s = (0.0001, 0.0001)
+    run.asked = leader
+    for number in range(24):
+        run.put(f"missed-{number}", MIB)
+    for holder in (leader, source):
+        cluster.call(_keep_asking, holder.gateways[0])
+    cluster.world.wait_for(lambda: False, 0.3, step_s=0.1)  # calm times
+    cluster.machines[target.name] = target
+    assert cluster.world.wait_for(lambda: _copies(target, leader) > 1, 30.0, step_s=0.002)
+    if are_late:
+        leader.sync_range_s = source.sync_range_s = (0.03, 0.03)
+
+    is_copied = cluster.world.wait_for(lambda: _copies(target, leader) == 25, 0.8, step_s=0.05)
+
+    assert is_copied != are_late
+
+
+class _Admitted:
+    """Of a request that may do everything: what the node asks for itself is no client's wait."""
+
+    bucket = BUCKET
+    is_judged = True
+    needs_judge = depends_on_object = takes_steps = False
+
+    def judge(self, *_: object) -> None:
+        """Nothing is refused."""
+
+    def stamped(self, command: Command) -> Command:
+        return command
+
+    def is_outdated(self, _: object) -> bool:
+        return False
+
+
+async def _keep_asking(cases: UseCases) -> None:
+    """Eight clients whose writes change nothing."""
+    ADMISSION.set(cast(Admission, _Admitted()))
+
+    async def ask() -> None:
+        for _ in range(1000):
+            await cases.objects.delete(
+                Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="none"),
+                WriteCondition(),
+            )
+            await asyncio.sleep(0.03)
+
+    await asyncio.gather(*(ask() for _ in range(8)))

@@ -7,6 +7,7 @@ import signal
 import stat
 import subprocess
 import sys
+import threading
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +23,7 @@ from sos.catalog.environment import READERS_MAX, read_pointer, used_bytes
 from sos.catalog.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader, ViewBehind
-from sos.catalog.store import CatalogStore, verify_snapshot
+from sos.catalog.store import CatalogStore, check_snapshot, verify_snapshot
 from sos.catalog.views import View
 from sos.core.stopped import StoppedReaders
 from sos.errors import (
@@ -33,6 +34,7 @@ from sos.errors import (
     Corruption,
     FatalStop,
     Unavailable,
+    is_shortage,
 )
 from sos.packing import pack
 from tests.faults import tmpfs
@@ -563,7 +565,7 @@ def test_the_probe_passes_a_good_catalog_and_changes_nothing(path: Path) -> None
         assert view.scan_digest() == view.digests().record_sum
 
 
-@pytest.mark.parametrize("damage", ["truncated", "zeroed", "missing", "pointer"])
+@pytest.mark.parametrize("damage", ["truncated", "zeroed", "missing", "pointer", "endless"])
 def test_the_probe_finds_damage_in_a_child(path: Path, damage: str) -> None:
     """On damaged pages LMDB may die of a signal: that must be a child's death, not the core's (faults.md 7)."""
     log = Log()
@@ -581,6 +583,10 @@ def test_the_probe_finds_damage_in_a_child(path: Path, damage: str) -> None:
             data.unlink()
         case "pointer":
             (path / "current").write_bytes(b"x")
+        case "endless":  # no map is that large, which passed for a lack of memory at each start
+            content = bytearray(data.read_bytes())
+            content[136 + 5] = content[4096 + 136 + 5] = 1  # the last page, in both meta pages
+            data.write_bytes(content)
 
     code = run_probe(path).returncode
 
@@ -931,3 +937,41 @@ def test_a_reader_never_answers_from_less(path: Path) -> None:
         reader.view(2)
     with pytest.raises(ViewBehind):
         reader.view(1, 2)
+
+
+@pytest.mark.parametrize(
+    ("call", "error"),
+    [
+        ("sos.catalog.probe.begin", lmdb.MemoryError("mdb_txn_begin: Cannot allocate memory")),
+        ("sos.catalog.store.begin", lmdb.ReadersFullError("MDB_READERS_FULL")),
+        ("sos.catalog.environment.lmdb.open", lmdb.Error("copy: Too many open files")),
+    ],
+)
+def test_a_shortage_in_lmdb_is_no_damage(
+    path: Path, monkeypatch: pytest.MonkeyPatch, call: str, error: Exception
+) -> None:
+    """Scenarios 44, 45: a sound member came back empty for it, or ended as after a bug."""
+    with closing(CatalogStore.create(path, formation())) as store:
+        store.copy_snapshot(path / "copy")
+
+    def refuse(*_: object, **__: object) -> None:
+        raise error
+
+    monkeypatch.setattr(call, refuse)
+    with pytest.raises(Unavailable) as raised:
+        probe(path) if "probe" in call else check_snapshot(path / "copy")
+
+    assert is_shortage(raised.value)
+
+
+def test_a_thread_that_cannot_be_had_is_a_shortage() -> None:
+    """Scenario 45: the first one of the core's pool starts for a copy of the catalog."""
+    before = threading.stack_size(1 << 62)
+    try:
+        with pytest.raises(RuntimeError) as raised:
+            threading.Thread(target=int).start()
+    finally:
+        threading.stack_size(before)
+
+    assert is_shortage(raised.value)
+    assert not is_shortage(RuntimeError("a bug"))

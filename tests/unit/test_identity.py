@@ -264,3 +264,12 @@ def test_no_older_release_starts_on_the_only_copy(tmp_path: Path) -> None:
 
     assert document is not None
     assert document["version"] >= 3
+
+
+def test_a_first_start_deletes_nobodys_files(tmp_path: Path) -> None:
+    """A mistyped `--data` may have a `catalog` of its own."""
+    (tmp_path / "catalog").mkdir()
+    (tmp_path / "catalog" / "prices.csv").touch()
+
+    with pytest.raises(StartRefused, match="catalog is not empty"):
+        DataDirectory.load(SystemDisk(), str(tmp_path), name="n1")

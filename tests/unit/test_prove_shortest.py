@@ -85,6 +85,28 @@ def test_what_is_shown_of_a_stale_read() -> None:
     assert violation.right == ("v2",)
 
 
+def test_what_was_over_before_the_lie_began_is_not_shown() -> None:
+    """Whatever the deletes left behind, the GET had to see the PUT."""
+    deletes = [_op(n, Kind.DELETE, "ok") for n in (1, 2, 3)]
+
+    violation = shortest([*deletes, _op(4, Kind.PUT, "ok", value="v1"), _op(5, Kind.GET, None)])
+
+    assert violation is not None
+    assert [op.id for op in violation.ops] == [4, 5]
+    assert violation.right == ("v1",)
+
+
+def test_of_a_value_that_was_copied_about_only_the_write_to_the_key_is_shown() -> None:
+    """Copies are judged as writes of their value."""
+    others = [replace(_op(n, Kind.PUT, "ok", value="v1"), key="b") for n in (1, 2, 3)]
+    writes = [_op(4, Kind.PUT, "ok", value="v1"), _op(5, Kind.PUT, "ok", value="v2")]
+
+    violation = shortest([*others, *writes, _op(6, Kind.GET, "v1")])
+
+    assert violation is not None
+    assert [op.id for op in violation.ops] == [4, 5, 6]
+
+
 @pytest.mark.parametrize(
     ("lie", "broken"),
     [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Set
 from dataclasses import replace
@@ -21,11 +22,12 @@ from sos.core.returning import (
     take_place,
     warnings,
 )
-from sos.disk import SystemDisk
-from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, StartRefused
+from sos.disk import SystemDisk, SystemFile
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, EXIT_SHORT, FatalStop, StartRefused
 from sos.launcher import SystemLauncher
 from sos.raft.boots import PeerBoots
-from sos.raft.identity import DataDirectory, Formed, read_identity
+from sos.raft.identity import PARTS, DataDirectory, Formed, lock_stopped, read_identity
+from sos.raft.quarantine import Note, leave_note
 from sos.supervisor import Node, Supervision, _Reviver
 from tests.unit.catalog_samples import formation
 
@@ -306,7 +308,7 @@ def test_what_a_person_asked_for_is_no_damage(tmp_path: Path) -> None:
 def test_the_supervisor_starts_a_noted_node_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only after damage, only with a note, and not again and again."""
+    """After damage, only with a note; after a shortage; and not again and again."""
     config = _config(tmp_path)
     node = Node(config, SystemLauncher(config), SystemClock())
     supervision = Supervision.__new__(Supervision)
@@ -328,6 +330,11 @@ def test_the_supervisor_starts_a_noted_node_once(
     reviver.on_dead(node)
     reviver.on_dead(node)
     assert (len(starts), ends) == (1, [EXIT_DAMAGE, EXIT_DISK, EXIT_DAMAGE])
+
+    node.exit_code = EXIT_SHORT  # scenario 44; it has its own turn
+    reviver.on_dead(node)
+    reviver.on_dead(node)
+    assert (len(starts), ends[3:]) == (2, [EXIT_SHORT])
 
 
 def _asides(path: Path) -> list[str]:
@@ -367,3 +374,54 @@ def test_what_recover_made_again_was_no_return(tmp_path: Path) -> None:
     back = load_or_return(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
     assert back is not None
     assert back.damage == "more rot"
+
+
+def test_the_only_survivor_does_not_wait_for_others_after_half_a_recover(tmp_path: Path) -> None:
+    """It would have waited for ever, and held the lock that the repeated command needs."""
+    identity = _member(tmp_path, count=1).identity
+    OnlyMember(DISK, str(tmp_path)).mark(is_only=True)
+    note = Note(incarnation=identity.incarnation, why="rot", until_epoch=1)
+    leave_note(DISK, str(tmp_path), note)
+
+    with pytest.raises(StartRefused, match="`sos recover` was cut short"):
+        _start(_config(tmp_path), ManualClock())
+
+
+class _ShutOut(SystemDisk):
+    """As for a user without rights in ``directories``; root would have them all."""
+
+    def __init__(self, *directories: Path) -> None:
+        self._below = tuple(f"{directory}/" for directory in directories)
+
+    def exists(self, path: str) -> bool:
+        return not path.startswith(self._below) and super().exists(path)
+
+    def open(self, path: str, *, writable: bool = False) -> SystemFile:
+        self._check(path)
+        return super().open(path, writable=writable)
+
+    def listing(self, path: str) -> list[str]:
+        self._check(f"{path}/")
+        return super().listing(path)
+
+    def _check(self, path: str) -> None:
+        if path.startswith(self._below):
+            raise PermissionError(errno.EACCES, "Permission denied", path)
+
+
+def test_parts_that_may_not_be_read_are_no_empty_directory(tmp_path: Path) -> None:
+    """Restored by root and without the identity: a new one was written, and the start after `chown` deleted all parts."""
+    _member(tmp_path, count=1)
+    (tmp_path / "identity").unlink()
+    disk = _ShutOut(*(tmp_path / part for part in PARTS))
+
+    with pytest.raises(FatalStop, match="Permission denied"):
+        load_or_return(_config(tmp_path), disk=disk, ids=SystemIds(), clock=ManualClock())
+
+
+def test_the_wrong_user_is_not_told_that_a_survivor_has_no_identity(tmp_path: Path) -> None:
+    """Who believes that leaves it out of `sos recover`."""
+    _member(tmp_path, count=3)
+
+    with pytest.raises(StartRefused, match="Permission denied"):
+        lock_stopped(_ShutOut(tmp_path), str(tmp_path))

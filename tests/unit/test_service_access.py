@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
+from math import inf
 from pathlib import Path
-from types import TracebackType
+from types import SimpleNamespace, TracebackType
 from typing import Any, cast
 
 import pytest
@@ -29,6 +31,9 @@ class CountingView:
     def __init__(self, index: int) -> None:
         self.applied_index = index
         self.is_open = True
+
+    def __enter__(self) -> CountingView:
+        return self
 
     def __exit__(
         self,
@@ -55,6 +60,8 @@ class Reader:
 
 class OneRound:
     """A link whose waiters are all released by one answer."""
+
+    state = SimpleNamespace(generation=1)
 
     def __init__(self, index: int) -> None:
         self.answer: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()
@@ -121,16 +128,41 @@ def test_a_read_that_fails_ends_the_view_for_the_others() -> None:
     async def scenario() -> None:
         reader, link = Reader(), OneRound(7)
         access = CatalogAccess(cast(Any, link), reader)
-
-        def damaged(view: View) -> int:
-            raise Corruption("row")
-
         link.release()
         with pytest.raises(Unavailable):
-            await access.read(damaged)
+            await access.read(_damaged)
         assert link.damage == ["row"]
         assert not reader.views[0].is_open
         assert await access.read(index_of) == 7
+
+    asyncio.run(scenario())
+
+
+def _damaged(view: View) -> str:
+    raise Corruption("row")
+
+
+def _asks_another(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
+    return access.look(_damaged, elsewhere=lambda: asyncio.sleep(takes_s, "answer"))
+
+
+def test_damage_is_reported_once_the_answers_under_way_have_come(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """P7: the report ends the node, and with it every request; one that another member never answers does not put it off."""
+    monkeypatch.setattr("sos.service.access._LAST_ANSWER_S", 0.01)
+
+    async def scenario() -> None:
+        link, reported = OneRound(7), asyncio.Event()
+        monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
+        access = CatalogAccess(cast(Any, link), Reader())
+        never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
+
+        await asyncio.gather(_asks_another(access, takes_s=0), _asks_another(access, takes_s=0.04))
+
+        assert not reported.is_set()
+        await asyncio.wait_for(reported.wait(), 30)
+        never.cancel()
 
     asyncio.run(scenario())
 

@@ -19,12 +19,12 @@ class Node:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self.courtesy = Courtesy(self.clock)
+        self.courtesy = self.copying = Courtesy(self.clock)
 
     def copy(self) -> None:
         """A piece without bytes: nothing to wait for, so no loop is needed."""
         with suppress(StopIteration):
-            self.courtesy.take(0).send(None)
+            self.copying.take(0).send(None)
 
     def serve(self, seconds: float, *, slower: float = 1.0, copies: bool = True) -> float:
         """Clients that wait ``slower`` times as long as in peace; the pace of copies at the end."""
@@ -34,7 +34,7 @@ class Node:
             self.courtesy.waited("write", _WRITE_S * slower)
             if copies:
                 self.copy()
-        return self.courtesy.allowed_bytes_s()
+        return self.copying.allowed_bytes_s()
 
 
 def test_without_clients_copies_go_at_full_speed() -> None:

@@ -30,6 +30,7 @@ from sos.service import snapshots
 from sos.service.courtesy import Courtesy
 from sos.service.members import MemberAddresses
 from sos.service.snapshots import SnapshotFetcher, SnapshotServer, verify_in_child
+from sos.siblings import Siblings
 from tests.unit.catalog_samples import ROOT, Log, formation, run
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
@@ -91,7 +92,7 @@ def _die(error: FatalStop) -> None:
 class Served:
     """A serving gateway; ``ask`` is what its route does."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, siblings: Siblings | None = None) -> None:
         self.clock, self.reader = ManualClock(wall_ms=10_000_000_000_000), FakeReader()
         self.server = SnapshotServer(
             directory,
@@ -99,6 +100,7 @@ class Served:
             reader=cast(CatalogReader, self.reader),
             clock=self.clock,
             courtesy=Courtesy(self.clock),
+            siblings=siblings or Siblings(),
             on_fatal=_die,
         )
         self.directory = directory / "outgoing"
@@ -191,6 +193,7 @@ def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
 
     async def run() -> None:
         served = Served(tmp_path)
+        served.server.remove_leftovers()
         for number in range(2):
             stale = served.directory / f"gone{number}@0000000000000009.{_token(number)}"
             stale.write_bytes(b"old")
@@ -346,6 +349,16 @@ def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
     assert list(directory.iterdir()) == []
 
 
+def test_a_catalog_that_was_wiped_is_not_made_again(tmp_path: Path) -> None:
+    """P13: with something in it and no identity, the next start would take the directory for a stranger's."""
+    wiped = tmp_path / "catalog"
+    with pytest.raises(FileNotFoundError):
+        asyncio.run(_fetcher(wiped, FakePeers()).fetch(N2))
+    Served(wiped)
+
+    assert not wiped.exists()
+
+
 def test_a_cancelled_fetch_writes_into_no_other_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -448,3 +461,16 @@ def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
         (tmp_path / "copy").write_bytes(damaged)
         with pytest.raises(Unavailable, match="damaged"):
             asyncio.run(verify_in_child(tmp_path / "copy"))
+
+
+def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
+    """To make room: no member could be healed from here any more, and the quarantine was never tidied."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        served.server.remove_leftovers()
+        served.directory.rmdir()
+        await served.server.remove_unread()
+        assert (await served.ask(FakeExchange(N2, _token(1)))).body == COPY
+
+    asyncio.run(run())
