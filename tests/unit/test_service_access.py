@@ -65,7 +65,7 @@ class OneRound:
 
     def __init__(self, index: int) -> None:
         self.answer: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()
-        self.damage: list[str] = []
+        self.damage: asyncio.Queue[str] = asyncio.Queue()
         self.index = index
 
     async def barrier(self) -> Barrier:
@@ -75,7 +75,7 @@ class OneRound:
         self.answer.set_result(Barrier(generation=1, index=self.index))
 
     def report_damage(self, text: str) -> None:
-        self.damage.append(text)
+        self.damage.put_nowait(text)
 
 
 def index_of(view: Any) -> int:
@@ -131,9 +131,9 @@ def test_a_read_that_fails_ends_the_view_for_the_others() -> None:
         link.release()
         with pytest.raises(Unavailable):
             await access.read(_damaged)
-        assert link.damage == ["row"]
         assert not reader.views[0].is_open
         assert await access.read(index_of) == 7
+        assert await link.damage.get() == "row"
 
     asyncio.run(scenario())
 
@@ -153,15 +153,16 @@ def test_damage_is_reported_once_the_answers_under_way_have_come(
     monkeypatch.setattr("sos.service.access._LAST_ANSWER_S", 0.01)
 
     async def scenario() -> None:
-        link, reported = OneRound(7), asyncio.Event()
-        monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
+        link = OneRound(7)
         access = CatalogAccess(cast(Any, link), Reader())
         never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
+        with pytest.raises(Unavailable):  # a round of the node itself
+            access.peek(_damaged)
 
         await asyncio.gather(_asks_another(access, takes_s=0), _asks_another(access, takes_s=0.04))
 
-        assert not reported.is_set()
-        await asyncio.wait_for(reported.wait(), 30)
+        assert link.damage.empty()
+        await asyncio.wait_for(link.damage.get(), 30)
         never.cancel()
 
     asyncio.run(scenario())
