@@ -110,7 +110,8 @@ def test_writes_end_at_the_reserve_and_come_back_with_the_space(cluster: Cluster
         assert b"disks" in reply.body
     assert len(stored) > 20
     for node in cluster.nodes:
-        until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 10.0)  # type: ignore[misc]
+        # The first may be the only one that is low yet, and a key that is written again takes no room.
+        assert _fill(node, SMALL, stored).status == 503
         assert put(node, "refused", LARGE) == 503
         assert get(node, "fill-0").body == LARGE
     # Writes end when two of three have no room; the third may be a few blocks above its reserve.

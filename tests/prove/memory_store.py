@@ -7,6 +7,7 @@ import hashlib
 import random
 import ssl
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from types import TracebackType
 from urllib.parse import parse_qs, unquote, urlsplit
@@ -215,12 +216,29 @@ class VersionedStore(MemoryStore):
         return response
 
 
-class LateStore(MemoryStore):
-    """Copies and completed uploads are decided at one moment and written at a later one, each on its key at once."""
+async def wait_for_others(requests: asyncio.Semaphore, count: int) -> None:
+    """Until ``count`` have come, or none does any more: the other clients have gone on to another folder."""
+    with suppress(TimeoutError):
+        for _ in range(count):
+            async with asyncio.timeout(0.5):
+                await requests.acquire()
 
-    _late_s = 0.04
+
+class LateStore(MemoryStore):
+    """Copies and completed uploads are decided at one moment and written at a later one, each on its key at once.
+
+    Requests come in between however busy the machine is: one such write of a folder waits for them, the others do not.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(has_own_etags=True)
+        self._arrivals: dict[str, asyncio.Semaphore] = {}  # of the folders in which one waits
 
     async def __call__(self, request: Request) -> Response:
+        folder = request.key.rpartition("/")[0]
+        if folder in self._arrivals:
+            self._arrivals[folder].release()
+            return await super().__call__(request)
         is_complete = request.method == "POST" and "uploadId" in request.query
         if not is_complete and "x-amz-copy-source" not in request.headers:
             return await super().__call__(request)
@@ -229,7 +247,9 @@ class LateStore(MemoryStore):
         before.buckets = {name: dict(objects) for name, objects in self.buckets.items()}
         before._uploads = dict(self._uploads)
         response = before._answer(request)
-        await asyncio.sleep(self._late_s)
+        arrivals = self._arrivals[folder] = asyncio.Semaphore(0)
+        await wait_for_others(arrivals, 16)
+        del self._arrivals[folder]
         if response.status == 200:
             self.buckets[request.bucket][request.key] = before.buckets[request.bucket][request.key]
             self._uploads.pop(request.query.get("uploadId", ""), None)

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from itertools import count
 from math import inf
 from xml.sax.saxutils import escape
 from zlib import crc32
 
-from tests.prove.memory_store import Handler, LateStore, Request, Response, refusal
+from tests.prove.memory_store import Handler, LateStore, Request, Response, refusal, wait_for_others
 
 _CONDITIONS = frozenset({"if-match", "if-none-match"})
 
@@ -82,7 +81,7 @@ def is_away_for_a_second(upstream: Handler) -> Handler:
 
 
 def writes_late(_: Handler) -> Handler:
-    return LateStore(has_own_etags=True)
+    return LateStore()
 
 
 def lists_key_by_key(upstream: Handler) -> Handler:
@@ -106,10 +105,7 @@ def lists_key_by_key(upstream: Handler) -> Handler:
             rows += page.body.removeprefix(b"<ListBucketResult>").removesuffix(
                 b"</ListBucketResult>"
             )
-            with suppress(TimeoutError):  # the others have gone on to another folder
-                async with asyncio.timeout(0.5):
-                    for _ in range(3):
-                        await writes.acquire()
+            await wait_for_others(writes, 3)
         del written[prefix]
         return Response(body=b"<ListBucketResult>%s</ListBucketResult>" % rows)
 
