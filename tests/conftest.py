@@ -7,10 +7,12 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 
 import pytest
 
 from tests.faults import points
+from tests.integration.fork_server import FORK_SERVERS
 
 # Images for containers often turn compiled modules off. Nodes that compile them at each start take more than twice the CPU.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -46,7 +48,19 @@ def _failpoints_acted(
         assert not missing, f"armed, and never reached: {sorted(missing)}"
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _nodes_are_forked(request: pytest.FixtureRequest) -> Iterator[None]:
+    is_new = request.node.get_closest_marker("new_interpreters")
+    with nullcontext() if is_new else FORK_SERVERS.used():
+        yield
+
+
+def pytest_unconfigure() -> None:
+    FORK_SERVERS.close()
+
+
 def pytest_collection_finish() -> None:
     """Each simulated run ends with a full collection, which need not walk all modules and tests again."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(50_000, 20, 20)  # as in a node

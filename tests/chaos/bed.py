@@ -295,12 +295,12 @@ class Bed:
         process = node.process
         assert process is not None
         end = time.monotonic() + deadline_s
-        while process.poll() is None:
+        while (code := process.poll()) is None:
             if time.monotonic() > end:
                 raise NotFired(f"{node.name} did not end")
             await asyncio.sleep(_POLL_S)
         node.process = None
-        return process.returncode
+        return code
 
     async def restart(self, *nodes: TestNode) -> None:
         """Start them and wait until they serve."""

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar
 from sos.prove import processes
 from sos.prove.processes import child_pids, is_alive
 from tests.faults.points import armed
+from tests.integration.fork_server import FORK_SERVERS, Copy
 from tests.unreached import Unreached
 
 __all__ = ["Cluster", "TestNode", "child_pids", "command_line", "free_ports", "is_alive", "rests_s"]
@@ -40,13 +41,16 @@ _TEST_MODE: Final = {
 }
 
 
-def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -> list[int]:
-    """Ports from 10000-32767 that can be bound now; with ``pairs`` the next one is free too. ``beside``: pairs drawn before.
-
-    ``SOS_TEST_PORTS=FIRST-LAST`` narrows the range: test runs side by side must not draw the same port.
-    """
+def own_ports() -> tuple[int, int]:
+    """First and last. ``SOS_TEST_PORTS=FIRST-LAST`` narrows them: test runs side by side must not draw the same port."""
     first, _, last = os.environ.get("SOS_TEST_PORTS", "10000-32760").partition("-")
-    return processes.free_ports(count, pairs=pairs, beside=beside, first=int(first), last=int(last))
+    return int(first), int(last)
+
+
+def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -> list[int]:
+    """Own ports that can be bound now; with ``pairs`` the next one is free too. ``beside``: pairs drawn before."""
+    first, last = own_ports()
+    return processes.free_ports(count, pairs=pairs, beside=beside, first=first, last=last)
 
 
 def rests_s() -> Iterator[float]:
@@ -74,7 +78,7 @@ class TestNode:
     program: Path = REPOSITORY  # whose `sos` it runs
     host: str = "127.0.0.1"
     prefix: tuple[str, ...] = ()  # what its command begins with; becomes the node itself
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | Copy | None = None
 
     @property
     def log_path(self) -> Path:
@@ -225,10 +229,9 @@ class Cluster:
         return ",".join(f"{n.name}={n.host}:{n.node_port}" for n in self._founders)
 
     def arguments(self, node: TestNode) -> list[str]:
-        """The command line that starts ``node``."""
+        """Of the `sos` that starts ``node``."""
         return [
-            *(*node.prefix, sys.executable, "-m", "sos", "serve"),
-            *("--data", str(node.data), "--name", node.name),
+            *("serve", "--data", str(node.data), "--name", node.name),
             *(node.origin or ("--seeds", self.seeds)),
             *("--s3", f"{node.host}:{node.s3_port}", "--admin", f"{node.host}:{node.admin_port}"),
             *("--gateways", os.environ.get("SOS_TEST_GATEWAYS", "1"), *node.flags),
@@ -261,14 +264,19 @@ class Cluster:
         """Start one node and do not wait."""
         assert node.process is None
         node.data.parent.mkdir(parents=True, exist_ok=True)
+        arguments, variables = self.arguments(node), self.environment(node)
+        if FORK_SERVERS.are_used and not node.prefix and node.program == REPOSITORY:
+            node.log_path.touch()
+            node.process = FORK_SERVERS.of(node.name).start(arguments, variables, node.log_path)
+            return
         with node.log_path.open("ab") as log:
             node.process = subprocess.Popen(
-                self.arguments(node),
+                [*node.prefix, sys.executable, "-m", "sos", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 cwd=node.program,
-                env=self.environment(node),
+                env=variables,
             )
 
     def start(self, *, ready_s: float = READY_S) -> None:

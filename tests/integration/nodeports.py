@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -14,13 +13,14 @@ from sos.raft.handshake import LocalIdentity
 from sos.raft.links import TransportSettings
 from sos.raft.transport import NodeTransport
 from tests.faults.simdisk import SimDisk
+from tests.integration.cluster import own_ports
 from tests.unreached import Unreached
 
 KEY = b"the cluster key of these tests"
 CLUSTER = b"c" * 16
 DEADLINE_S = 10.0
-# Test runs stand side by side, and a port may be free for a moment between two lives of its node: each has its own.
-_PORTS = iter(range(14000 + os.getpid() * 211 % 15000, 32000))
+# None twice: a port may be free for a moment between two lives of its node.
+_PORTS = iter(range(*own_ports()))
 
 
 def listening_socket(port: int = 0) -> socket.socket:

@@ -25,6 +25,8 @@ from tests.integration.cluster import (
     is_alive,
 )
 
+pytestmark = pytest.mark.new_interpreters
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

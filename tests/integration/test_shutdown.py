@@ -15,6 +15,8 @@ from tests.compat.raw import Credentials, Mode, RawClient
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
 from tests.integration.stores import MIB, content, get_settled
 
+pytestmark = pytest.mark.new_interpreters
+
 BUCKET = "return"  # of tests.integration.stores
 LARGE = content("large", 32 * MIB)
 BODY = content("body", 4 * MIB)
