@@ -90,6 +90,10 @@ class Corruption(SosError):
     """Stored bytes fail their digest: this copy goes to quarantine, another one is read."""
 
 
+class BadRow(Corruption):
+    """A row of the catalog fails its checksum. Every read of it notices that, unlike a page that is lost or of another time."""
+
+
 class StartRefused(SosError):
     """The node cannot start. ``str(self)`` is one line that says what to do; no traceback is shown."""
 

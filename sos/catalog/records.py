@@ -42,7 +42,7 @@ from sos.catalog.model import (
     Versioning,
 )
 from sos.checksum import crc64nvme
-from sos.errors import Corruption
+from sos.errors import BadRow, Corruption
 from sos.levels import check_version
 from sos.packing import PackingError, pack, unpack, unpack_each
 
@@ -69,7 +69,7 @@ def unseal(row_key: bytes, value: bytes) -> bytes:
     """The checked body of a stored value. Raises: Corruption."""
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
-        raise Corruption(f"{describe(row_key)}: checksum does not match")
+        raise BadRow(f"{describe(row_key)}: checksum does not match")
     return body
 
 
@@ -86,7 +86,7 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
     """
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
-        raise Corruption(f"{describe(row_key)}: checksum does not match")
+        raise BadRow(f"{describe(row_key)}: checksum does not match")
     try:
         fields = unpack(body)
     except PackingError as error:

@@ -11,7 +11,7 @@ from sos.catalog.environment import LmdbError
 from sos.catalog.model import Stored
 from sos.catalog.reader import ViewBehind
 from sos.catalog.views import View
-from sos.errors import Corruption, NotAllowed, Unavailable
+from sos.errors import BadRow, Corruption, NotAllowed, Unavailable
 from sos.failpoints import hit
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.service.lookups import Lookups
@@ -35,7 +35,6 @@ _BEHIND_RETRY_S: Final = (
 _LAST_ANSWER_S: Final = 0.5  # a small body leaves in less
 _LAST_ANSWER_LOOKS_MAX: Final = 10  # a busy node is never quiet; another member has 4 s to answer
 _GUARDED_MAX: Final = 4096
-_DAMAGED: Final = "the catalog of this node is damaged"
 
 
 # The log index that the running request was answered at; tests of consistency ask for it (faults.md).
@@ -234,7 +233,7 @@ class CatalogAccess:
                     raise Unavailable("the catalog view is behind the barrier") from error
             except Corruption as error:
                 if elsewhere is None:
-                    raise self._met_damage(error) from error
+                    raise self.damaged(error) from error
                 return await self._ask(elsewhere, error)
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
@@ -266,22 +265,18 @@ class CatalogAccess:
             return await elsewhere()
         finally:
             self._waits_ended += 1
-            self._met_damage(error)
+            looks_max = _LAST_ANSWER_LOOKS_MAX if isinstance(error, BadRow) else 1
+            self._report_when_quiet(str(error), looks_max)
 
-    def _met_damage(self, error: Corruption) -> Unavailable:
-        """What to raise instead. Each read checks its own rows, so those under way may end before the core is told."""
-        self._report_when_quiet(error, _LAST_ANSWER_LOOKS_MAX)
-        return Unavailable(_DAMAGED)
-
-    def _report_when_quiet(self, error: Corruption, looks_max: int) -> None:
+    def _report_when_quiet(self, text: str, looks_max: int) -> None:
         """The report ends the node and cuts every request off: first a moment in which nobody waited, for answers to leave."""
         ended = self._waits_ended
 
         def look() -> None:
             if self._waits_begun == ended or looks_max == 1:
-                self.link.report_damage(str(error))
+                self.link.report_damage(text)
             else:
-                self._report_when_quiet(error, looks_max - 1)
+                self._report_when_quiet(text, looks_max - 1)
 
         asyncio.get_running_loop().call_later(_LAST_ANSWER_S, look)
 
@@ -293,7 +288,7 @@ class CatalogAccess:
         try:
             return self._look(query)
         except Corruption as error:
-            raise self._met_damage(error) from error
+            raise self.damaged(error) from error
 
     async def look(self, query: Callable[[View], T], *, elsewhere: Callable[[], Awaitable[T]]) -> T:
         """As ``peek``; if the catalog turns out to be damaged here, what another member says."""
@@ -325,9 +320,9 @@ class CatalogAccess:
         return self.peek(lambda view: view.blob(blob) is not None)
 
     def damaged(self, error: Corruption) -> Unavailable:
-        """Tell the core at once, of damage that a read would not notice; what to raise instead."""
+        """Tell the core; what to raise instead."""
         self.link.report_damage(str(error))
-        return Unavailable(_DAMAGED)
+        return Unavailable("the catalog of this node is damaged")
 
 
 def _nothing(_: View) -> None:

@@ -17,6 +17,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +32,7 @@ class ForkServer:
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
+        self._numbers = count()
         self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
@@ -54,8 +56,14 @@ class ForkServer:
 
     def _ask(self, *words: object) -> int:
         with self._turn:
-            self._line.send(json.dumps(words).encode())
-            return int(self._line.recv(_MESSAGE_BYTES_MAX))
+            asked = next(self._numbers)
+            self._line.send(json.dumps([asked, *words]).encode())
+            # A time-out or Ctrl-C leaves an answer unread: an exit code must never pass for an id to kill.
+            while message := self._line.recv(_MESSAGE_BYTES_MAX):
+                number, answer = map(int, message.split())
+                if number == asked:
+                    return answer
+        raise ConnectionError("the fork server has ended")
 
 
 class Copy:
@@ -143,13 +151,14 @@ def _serve() -> tuple[list[str], dict[str, str], str]:
     gc.freeze()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C the tests still end their nodes
     while message := os.read(0, _MESSAGE_BYTES_MAX):
-        match json.loads(message):
+        number, *words = json.loads(message)
+        match words:
             case "start", arguments, variables, log:
                 if (answer := os.fork()) == 0:
                     return arguments, variables, log
             case "reap", pid:
                 answer = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        os.write(0, b"%d" % answer)
+        os.write(0, b"%d %d" % (number, answer))
     raise SystemExit
 
 

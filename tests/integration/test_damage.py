@@ -292,15 +292,12 @@ def _get_at_once(node: TestNode, asked: list[tuple[str, str]]) -> list[Reply]:
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:
-    """P7: right bytes in this very response, an error in the log, the core stops; others are not touched.
-
-    A listing, which no other member answers, is refused, and cuts nobody off.
-    """
+    """P7: right bytes in this very response, an error in the log, the core stops; others are not touched."""
     node, other = cluster.nodes[2], cluster.nodes[0]
     bodies = {"record": b"in the catalog", "body": content("body", 16 * KIB)}
     for key, body in bodies.items():
         put_ok(other, key, body)
-    # The node's own rounds check the last row of this table (decision 94), and would end it before any request.
+    # The node's own rounds check the last row of this table (decision 94), and would end it at any moment.
     put_ok(other, "sound", b"behind the damaged body")
     bodies["parts"] = content("parts", 100 * KIB)
     _put_in_parts(other, "parts", bodies["parts"])
@@ -311,10 +308,9 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
-    asked = [("", "list-type=2"), ("body", "versionId=null"), ("parts", "partNumber=1")]
-    listing, version, part, *replies = _get_at_once(node, asked + [(key, "") for key in bodies])
+    asked = [("body", "versionId=null"), ("parts", "partNumber=1")]
+    version, part, *replies = _get_at_once(node, asked + [(key, "") for key in bodies])
 
-    assert listing.status == 503
     for (key, body), reply in zip(bodies.items(), replies, strict=True):
         assert (reply.status, reply.body) == (200, body)
         assert reply.headers["etag"] == etags[key]

@@ -15,7 +15,7 @@ from sos.catalog.answers import KeyPage
 from sos.catalog.store import CatalogStore
 from sos.catalog.views import View
 from sos.clock import ManualClock
-from sos.errors import Corruption, Unavailable
+from sos.errors import BadRow, Corruption, Unavailable
 from sos.link.protocol import Barrier
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
@@ -65,7 +65,7 @@ class OneRound:
 
     def __init__(self, index: int) -> None:
         self.answer: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()
-        self.damage: asyncio.Queue[str] = asyncio.Queue()
+        self.damage: list[str] = []
         self.index = index
 
     async def barrier(self) -> Barrier:
@@ -75,7 +75,7 @@ class OneRound:
         self.answer.set_result(Barrier(generation=1, index=self.index))
 
     def report_damage(self, text: str) -> None:
-        self.damage.put_nowait(text)
+        self.damage.append(text)
 
 
 def index_of(view: Any) -> int:
@@ -131,15 +131,15 @@ def test_a_read_that_fails_ends_the_view_for_the_others() -> None:
         link.release()
         with pytest.raises(Unavailable):
             await access.read(_damaged)
+        assert link.damage == ["row"]
         assert not reader.views[0].is_open
         assert await access.read(index_of) == 7
-        assert await link.damage.get() == "row"
 
     asyncio.run(scenario())
 
 
 def _damaged(view: View) -> str:
-    raise Corruption("row")
+    raise BadRow("row")
 
 
 def _asks_another(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
@@ -153,16 +153,36 @@ def test_damage_is_reported_once_the_answers_under_way_have_come(
     monkeypatch.setattr("sos.service.access._LAST_ANSWER_S", 0.01)
 
     async def scenario() -> None:
-        link = OneRound(7)
+        link, reported = OneRound(7), asyncio.Event()
+        monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
         access = CatalogAccess(cast(Any, link), Reader())
         never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
-        with pytest.raises(Unavailable):  # a round of the node itself
-            access.peek(_damaged)
 
         await asyncio.gather(_asks_another(access, takes_s=0), _asks_another(access, takes_s=0.04))
 
-        assert link.damage.empty()
-        await asyncio.wait_for(link.damage.get(), 30)
+        assert not reported.is_set()
+        await asyncio.wait_for(reported.wait(), 30)
+        never.cancel()
+
+    asyncio.run(scenario())
+
+
+def test_damage_that_reads_may_miss_waits_for_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P7: beside a row that is out of place others may be old, each with a sound checksum."""
+    monkeypatch.setattr("sos.service.access._LAST_ANSWER_S", 0.01)
+
+    def misplaced(view: View) -> str:
+        raise Corruption("page")
+
+    async def scenario() -> None:
+        link = OneRound(7)
+        access = CatalogAccess(cast(Any, link), Reader())
+        never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
+
+        await access.look(misplaced, elsewhere=lambda: asyncio.sleep(0, "answer"))
+        await _asks_another(access, takes_s=0.04)
+
+        assert link.damage == ["page"]
         never.cancel()
 
     asyncio.run(scenario())
