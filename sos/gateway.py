@@ -297,6 +297,7 @@ async def open_gateway(
         is_named=access.is_named,
         on_lost=notices.lost,
         pace=courtesy.take,
+        lull=courtesy.lull,
         held_bytes_max=_memory(config).uploads,
         ids=edges.ids,
         clock=edges.clock,
@@ -324,7 +325,7 @@ async def open_gateway(
         courtesy=courtesy,
         metrics=metrics,
     )
-    BundleServer(files, pace=courtesy.take).serve(peer_server)
+    BundleServer(files, pace=courtesy.take, lull=courtesy.lull).serve(peer_server)
     puller.serve(peer_server)
     await peer_server.start(inheritance.sockets["blob"])
     stack.push_async_callback(peer_server.close)

@@ -21,7 +21,7 @@ from sos.blob.group import SmallBlob
 from sos.blob.handshake import PeerAddress
 from sos.blob.peer import PeerServer, receive_ids, split_ids
 from sos.blob.peer_client import PeerClient
-from sos.blob.turns import Pace, at_once
+from sos.blob.turns import Lull, Pace, any_moment, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.errors import Corruption, DiskFull, Unavailable
@@ -47,9 +47,10 @@ class BundleServer:
     The answer has for each blob that is here its id, then its bytes; who asks knows how many. No piece ends inside a blob.
     """
 
-    def __init__(self, files: BlobFiles, *, pace: Pace = at_once) -> None:
+    def __init__(self, files: BlobFiles, *, pace: Pace = at_once, lull: Lull = any_moment) -> None:
         self._files = files
         self._pace = pace
+        self._lull = lull
 
     def serve(self, server: PeerServer) -> None:
         server.add_route("POST", ROUTE, partial(self._bundle, server))
@@ -59,6 +60,7 @@ class BundleServer:
         if received is None:
             return
         asked = split_ids(received)
+        await self._lull()
         found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
         given = {blob.blob_id for blob in found}
         for blob_id in asked:
@@ -72,6 +74,7 @@ class BundleServer:
         for blobs in _by_piece(found):
             piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
             await self._pace(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
+            await self._lull()
             yield piece, crc64nvme(piece)
             # A socket takes the whole bundle, and clients would wait for all of it.
             await asyncio.sleep(0)

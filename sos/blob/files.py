@@ -126,14 +126,18 @@ class BlobFiles:
         size_bytes: int | None = None,
         crc64: bytes | None = None,
         from_disk: bool = False,
+        is_direct: bool = False,
     ) -> BlobFile:
         """The local replica, structure verified; ``size_bytes`` and ``crc64``: what the catalog says it must be.
 
-        ``from_disk``: what lies in the page cache does not count.
+        ``from_disk``: what lies in the page cache does not count. ``is_direct``: read past it, for bytes that nobody asks
+        for again soon: they would push out those of clients.
 
         Raises: FileNotFoundError (not here), Corruption, Unavailable (it cannot be read now).
         """
-        opened = await _handed_over(self._threads.submit(self._open, blob_id, from_disk=from_disk))
+        opened = await _handed_over(
+            self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
+        )
         file = BlobFile(opened, self._threads, blob_id)
         wrong_size = size_bytes is not None and file.size_bytes != size_bytes
         wrong_crc = crc64 is not None and file.crc64 != crc64
@@ -142,9 +146,11 @@ class BlobFiles:
             raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
         return file
 
-    def _open(self, blob_id: BlobId, *, from_disk: bool = False) -> OpenedFile:
+    def _open(
+        self, blob_id: BlobId, *, from_disk: bool = False, is_direct: bool = False
+    ) -> OpenedFile:
         path = blob_path(self._directory, blob_id)
-        return OpenedFile(self._disk, path, blob_id, from_disk=from_disk)
+        return OpenedFile(self._disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
 
     async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
         """A copy of which block ``index`` is sound, also one in quarantine. ``crc64``: of the whole, as the catalog says.

@@ -32,7 +32,7 @@ from sos.blob.files import BlobFile, BlobFiles
 from sos.blob.format import BLOB_ID_BYTES
 from sos.blob.handshake import Admit, PeerAddress, PeerIdentity, receive
 from sos.blob.peer_errors import PeerRefused, PeerUnreachable
-from sos.blob.turns import Pace, at_once
+from sos.blob.turns import Lull, Pace, any_moment, at_once
 from sos.blob.wire import (
     Frame,
     Status,
@@ -73,6 +73,7 @@ class PeerServer:
         on_lost: Callable[[BlobId], None],
         admit: Admit = lambda _: None,
         pace: Pace = at_once,
+        lull: Lull = any_moment,
         held_bytes_max: int = GIB,
         ids: IdSource | None = None,
         clock: Clock | None = None,
@@ -80,11 +81,12 @@ class PeerServer:
         """``is_named``: whether this node's catalog names a blob. ``on_lost``: a copy of ours is missing, or went to quarantine.
 
         ``admit``: the reason to refuse a proven member (an incarnation that a committed list removed), or ``None``.
-        ``pace``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
+        ``pace``, ``lull``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
         replicas are refused while the disk is behind.
         """
         self._held_bytes_max = held_bytes_max
         self._pace = pace
+        self._lull = lull
         self._files = files
         self._identity = identity
         self._is_named = is_named
@@ -251,7 +253,12 @@ class PeerServer:
 
     async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
         start = _number(exchange.query.get("start"), 0)
-        async with await self._open(blob_id, start, exchange.query.get("any")) as file:
+        is_copy = "copy" in exchange.query
+        if is_copy:
+            await self._lull()
+        async with await self._open(
+            blob_id, start, exchange.query.get("any"), is_copy=is_copy
+        ) as file:
             stop = _number(exchange.query.get("stop"), file.size_bytes)
             if not 0 <= start <= stop <= file.size_bytes:
                 await exchange.answer(Status.BAD_REQUEST, "no such range")
@@ -259,16 +266,13 @@ class PeerServer:
             first = start // BLOCK_BYTES
             last = -(-stop // BLOCK_BYTES) if stop > start else first
 
-            pace: Pace = at_once
-            if "copy" in exchange.query:
-                pace = self._pace
-                file.bypass_cache()
-
             async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
                 async with aclosing(file.read_blocks(first, last)) as blocks:
                     index = first
                     async for block in blocks:
-                        await pace(len(block))
+                        if is_copy:
+                            await self._pace(len(block))
+                            await self._lull()
                         yield block, file.block_crc(index)
                         index += 1
 
@@ -276,9 +280,11 @@ class PeerServer:
             async with aclosing(pieces()) as body:
                 await exchange.answer_body(body, size_bytes=file.size_bytes, crc64=crc64)
 
-    async def _open(self, blob_id: BlobId, start: int, any_of: str | None) -> BlobFile:
+    async def _open(
+        self, blob_id: BlobId, start: int, any_of: str | None, *, is_copy: bool
+    ) -> BlobFile:
         if any_of is None:
-            return await self._files.open(blob_id)
+            return await self._files.open(blob_id, is_direct=is_copy)
         try:
             crc64 = bytes.fromhex(any_of)
         except ValueError as error:

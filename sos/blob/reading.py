@@ -52,15 +52,24 @@ def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memo
 class OpenedFile:
     """The blocking half: an open, structurally sound blob file. Its methods run in threads."""
 
-    __slots__ = ("_blob_id", "_file", "_table", "is_direct", "layout", "only_block")
+    __slots__ = ("_blob_id", "_file", "_is_direct", "_table", "layout", "only_block")
 
-    def __init__(self, disk: Disk, path: str, blob_id: BlobId, *, from_disk: bool = False) -> None:
+    def __init__(
+        self,
+        disk: Disk,
+        path: str,
+        blob_id: BlobId,
+        *,
+        from_disk: bool = False,
+        is_direct: bool = False,
+    ) -> None:
         """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors.
+        ``is_direct``: blocks are read past the page cache, which stays as it is.
 
         Raises: FileNotFoundError, Corruption, Unavailable (no descriptors, no memory), Unreadable.
         """
         self._blob_id = blob_id
-        self.is_direct = False  # blocks are read past the page cache, which stays as it is
+        self._is_direct = is_direct
         self.only_block: memoryview | None = None  # the body of a file of one block, verified
         try:
             self._file: File = disk.open(path)
@@ -82,7 +91,10 @@ class OpenedFile:
     def _read_structure(self) -> None:
         size = self._file.size()
         start = 0 if size <= WHOLE_FILE_BYTES_MAX else size - _TAIL_BYTES
-        tail = memoryview(self._file.pread(size - start, start))
+        if self._is_direct and start == 0:
+            tail = read_pooled(self._file, size, 0, is_direct=True)
+        else:
+            tail = memoryview(self._file.pread(size - start, start))
         self.layout = decode_footer(tail[-FOOTER_BYTES:], self._blob_id, start + len(tail))
         table_start = self.layout.size_bytes - start
         if table_start < 0:  # a table of more than 1,000 blocks
@@ -108,7 +120,7 @@ class OpenedFile:
             return self.only_block
         wanted = block_size(self.layout.size_bytes, index)
         try:
-            data = read_pooled(self._file, wanted, index * BLOCK_BYTES, is_direct=self.is_direct)
+            data = read_pooled(self._file, wanted, index * BLOCK_BYTES, is_direct=self._is_direct)
         except OSError as error:
             raise read_error(error, self._blob_id) from error
         if len(data) != wanted:
@@ -152,10 +164,6 @@ class BlobFile:
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
-
-    def bypass_cache(self) -> None:
-        """For bytes that nobody asks for again soon: they would push out those of clients."""
-        self._opened.is_direct = True
 
     def block_crc(self, index: int) -> int:
         """CRC64NVME of block ``index`` as the sound table tells it."""

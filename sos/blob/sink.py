@@ -256,6 +256,10 @@ class BlobSink:
     def _write_pieces(self, pieces: list[Buffer]) -> None:
         try:
             self._append(pieces, is_whole=False)
+            if self._is_copy:
+                # Else the next sync of a client's write has to empty the disk's cache of them (docs/decisions/0101).
+                assert self._file is not None
+                self._file.fdatasync()
         except OSError as error:
             raise write_error(error, self._temporary or self._spool.temporary_directory) from error
 

@@ -167,6 +167,7 @@ class RaftSettings:
         512 * KIB
     )  # of old entries for one peer in one turn: 0.8 ms of the leader's loop
     part_rest_s: float = 0.003  # between two parts for one that can wait: clients need the leader
+    learner_rest_s: float = 0.02  # the same for a learner: about the time in which it applies one
     proposals_max: int = PROPOSALS_QUEUED_MAX
     apply_entries_max: int = 1024  # one turn of apply; more would silence the tick
     apply_bytes_max: int = RAFT_BATCH_BYTES

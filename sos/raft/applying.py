@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 from typing import Final
 
 from sos.clock import Clock
@@ -18,11 +19,14 @@ from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMac
 from sos.raft.engine import COMMAND, NO_OP, SosRaft
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
-from sos.runs import runs
 
 # Bytes do not tell how long entries take, and the heartbeats wait meanwhile.
 _TURN_S: Final = 0.05
 _RUN_BYTES: Final = 16 * KIB  # between two looks at the clock
+# A newcomer commits after so much work, or after so many times what its last commit took: all who share its disk wait
+# for each, and a slow disk must not keep it behind for ever (docs/decisions/0101).
+_NEWCOMER_WORK_S: Final = 0.005
+_NEWCOMER_WORK_TIMES: Final = 2
 
 
 class Applying:
@@ -66,6 +70,8 @@ class Applying:
         self._held_index = 0
         # When what is not applied yet is committed at the latest.
         self._commit_at_s: float | None = None
+        self._enough_at_s = inf  # when the open transaction ends, however many entries wait
+        self._commit_s = 0.0  # how long the last one took
         self._wanted: deque[int] = deque()  # somebody waits until these are applied; ascending
 
     def want(self, index: int) -> None:
@@ -96,13 +102,14 @@ class Applying:
                 self._commit(held)
             return False
         if is_news:
+            if held == applied:
+                self._enough_at_s = self._clock.monotonic() + self._work_s()
             held = self._held_index = self._apply_from(held + 1, commit_index)
             is_due = is_due or bool(self._wanted)
             if held < commit_index:
                 self._wake()
                 # what comes next shares the commit, and its sync, unless somebody waits for what is there
-                is_enough = self._machine.held_bytes >= self._settings.held_bytes_max
-                is_due = is_enough or (bool(self._wanted) and self._wanted[0] <= held)
+                is_due = self._is_enough() or (bool(self._wanted) and self._wanted[0] <= held)
         if is_due:
             if is_news and leads:
                 self._flush_results()
@@ -110,14 +117,27 @@ class Applying:
             if not leads and held < commit_index:
                 # a backlog: new pages for the next part cost more than all that is done with them
                 self._log.forget_cached(held)
+                self._commit_at_s = -inf  # the rest has gathered already
         # with nothing on its way, no append would tell the followers before the next heartbeat
         return is_news and leads and self._log.last_index == commit_index
+
+    def _work_s(self) -> float:
+        """For how long entries of a backlog share a transaction."""
+        if not self._membership.is_newcomer:
+            return inf
+        return max(_NEWCOMER_WORK_S, _NEWCOMER_WORK_TIMES * self._commit_s)
+
+    def _is_enough(self) -> bool:
+        is_large = self._machine.held_bytes >= self._settings.held_bytes_max
+        return is_large or self._clock.monotonic() >= self._enough_at_s
 
     def _commit(self, held: int) -> None:
         self._commit_at_s = None
         while self._wanted and self._wanted[0] <= held:
             self._wanted.popleft()
+        began_s = self._clock.monotonic()
         self._machine.commit()
+        self._commit_s = self._clock.monotonic() - began_s
         self._core.set_applied(held)
         self._membership.applied(held)
 
@@ -125,14 +145,17 @@ class Applying:
         """Apply entries from ``first`` on in the open transaction; the index of the last."""
         self._log.sync()  # nothing is applied or answered before the own copy is durable
         settings = self._settings
-        count = min(commit_index + 1 - first, settings.apply_entries_max)
-        entries = self._log.read_entries(first, count, settings.apply_bytes_max)
-        ends_s = self._clock.monotonic() + _TURN_S
-        for run in runs(entries, lambda entry: len(entry[0]), _RUN_BYTES):
-            self._apply(run)
-            if self._clock.monotonic() >= ends_s:
-                break
-        return run[-1][1]
+        stop = min(commit_index + 1, first + settings.apply_entries_max)
+        left_bytes = settings.apply_bytes_max
+        ends_s = min(self._clock.monotonic() + _TURN_S, self._enough_at_s)
+        while True:
+            # No more than is applied: the next turn would read the rest again.
+            entries = self._log.read_entries(first, stop - first, min(left_bytes, _RUN_BYTES))
+            self._apply(entries)
+            first += len(entries)
+            left_bytes -= sum([len(entry[0]) for entry in entries])
+            if first == stop or left_bytes <= 0 or self._clock.monotonic() >= ends_s:
+                return first - 1
 
     def _apply(self, entries: list[Entry]) -> None:
         log_entries = [_log_entry(entry) for entry in entries]

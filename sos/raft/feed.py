@@ -26,6 +26,9 @@ class _Peer:
 
     probing: bool = False
     rests_until_s: float = 0.0  # before that it gets no further part
+    # A learner rests for longer, but only while the log ends before that index: it must gain on the leader.
+    lingers_until_s: float = 0.0
+    lingers_until_index: int = 0
     unacked_bytes: int = 0
     sent: deque[tuple[int, int]] = field(
         default_factory=deque
@@ -52,6 +55,7 @@ class Feed:
         clock: Clock,
         settings: RaftSettings,
         can_spare: Callable[[NodeId], bool],
+        is_learner: Callable[[NodeId], bool],
     ) -> None:
         """``can_spare``: whether writes go on without that peer, so that it can wait."""
         self._core = core
@@ -60,6 +64,7 @@ class Feed:
         self._send = send
         self._settings = settings
         self._can_spare = can_spare
+        self._is_learner = is_learner
         self._peers: dict[NodeId, _Peer] = {}
         self._limits: dict[NodeId, int] = {}
         self._frame_key: tuple[int, ...] = ()
@@ -162,6 +167,9 @@ class Feed:
             return None
         if core.match_index(peer) < core.commit_index() and self._can_spare(peer):
             state.rests_until_s = self._clock.monotonic() + settings.part_rest_s
+            if self._is_learner(peer):
+                state.lingers_until_s = self._clock.monotonic() + settings.learner_rest_s
+                state.lingers_until_index = log.last_index + len(entries) // 2
         return self._rest_s(state)
 
     @property
@@ -175,7 +183,10 @@ class Feed:
         return first + 1 if first > 1 and self._log.term_at(first) == 0 else first
 
     def _rest_s(self, state: _Peer) -> float:
-        left_s = state.rests_until_s - self._clock.monotonic()
+        until_s = state.rests_until_s
+        if self._log.last_index < state.lingers_until_index:
+            until_s = max(until_s, state.lingers_until_s)
+        left_s = until_s - self._clock.monotonic()
         return left_s if left_s > _ROUNDING_S else 0.0
 
     def _read(self, first: int, stop: int, bytes_max: int) -> list[Entry]:

@@ -60,6 +60,11 @@ class Membership:
     def self_votes(self) -> bool:
         return self.self_id in self.voters
 
+    @property
+    def is_newcomer(self) -> bool:
+        """Whether this node has yet to apply the list that lets it in."""
+        return self.self_id not in self._lists.base.nodes
+
     def connected_voters(self) -> list[NodeId]:
         """The other voters that are connected, in order."""
         voters = self.voters - {self.self_id}

@@ -119,6 +119,7 @@ class RaftNode:
             clock=clock,
             settings=settings,
             can_spare=lambda peer: self._membership.can_spare(peer),
+            is_learner=lambda peer: peer not in self._membership.voters,
         )
         self._membership = membership = Membership(
             self_id=self.self_id,

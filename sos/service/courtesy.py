@@ -7,6 +7,7 @@ The gateways of a node share disk and processors, so each goes by the clients of
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from math import exp, inf
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -37,6 +38,9 @@ _ALONE_AFTER_S: Final = 0.5  # without a client
 _STEP_S: Final = 0.1
 _STEP_WAITS: Final = 12  # fewer say less: one stall of a disk makes the only two of a step late
 _WELL_AFTER_S: Final = 3.0  # without a late one: then few say enough
+_LULL_S: Final = 0.001  # without a client that waits: by then its answer has left
+_LULL_WAIT_S_MAX: Final = 0.02
+_NO_LULL_S: Final = 0.2  # after one was waited for in vain, none is for so long
 
 
 class _Calm:
@@ -81,6 +85,7 @@ class Courtesy:
         self._clients = 0  # that wait now
         self._client_at = self._late_at = self._copy_at = self._step_at = -inf
         self._copies = 0  # that wait for their turn
+        self._no_lull_until = -inf
         self._tell()  # the one before may have died in the middle of a copy
 
     async def watch(self, kind: str, answer: Awaitable[T]) -> T:
@@ -124,6 +129,20 @@ class Courtesy:
             self._copies -= 1
             self._copy_at = self._clock.monotonic()
             self._tell()
+
+    async def lull(self) -> None:
+        """Wait for a moment in which no client of this node does, if such moments come (docs/decisions/0101)."""
+        began = now = self._clock.monotonic()
+        while now >= self._no_lull_until and not self._is_lull(now):
+            if now - began >= _LULL_WAIT_S_MAX:
+                self._no_lull_until = now + _NO_LULL_S
+                return
+            await asyncio.sleep(_LULL_S)
+            now = self._clock.monotonic()
+
+    def _is_lull(self, now: float) -> bool:
+        words = (self._word(), *self._siblings.heard())
+        return all(now - word.client_at >= _LULL_S for word in words)
 
     def allowed_bytes_s(self) -> float:
         """What clients leave to copies now."""

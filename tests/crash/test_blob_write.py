@@ -257,6 +257,22 @@ def test_a_copy_that_is_sound_in_memory_alone_goes_to_quarantine() -> None:
     assert asyncio.run(files.quarantine(BLOB))
 
 
+def test_a_copy_leaves_nothing_for_the_syncs_of_others() -> None:
+    """Decision 101: what it has written is durable, long before it is whole."""
+    disk, block = _simulated(), random.Random(1).randbytes(MIB)
+
+    async def begin() -> None:
+        sink = _files(disk).create(BLOB, is_copy=True)
+        await sink.write(block)
+        await sink.abort(keeps=True)
+
+    asyncio.run(begin())
+
+    (inode,) = (inode for path, inode in disk.names.items() if BLOB.hex() in path)
+    assert not isinstance(inode, str)
+    assert crc64nvme(inode.durable) == crc64nvme(block)
+
+
 @pytest.mark.parametrize("fails", [False, True], ids=["killed", "sync failed"])
 def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
     """P12, scenario 40: after a failed sync memory goes on to show what the disk lost; a copy must not go on with that."""
@@ -266,9 +282,8 @@ def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
 
     async def one_life() -> None:
         sink = _files(disk).create(BLOB, is_copy=True)
-        for start in range(0, len(content), MIB):
-            await sink.write(content[start : start + MIB])
-        disk.fail("fsync" if fails else "rename", 1, "eio")
+        disk.fail("fdatasync" if fails else "rename", 1, "eio")
+        await sink.write(content)
         with pytest.raises(FatalStop):
             await sink.commit()
 

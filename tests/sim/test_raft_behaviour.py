@@ -195,6 +195,29 @@ def test_a_follower_that_is_behind_commits_seldom(monkeypatch: pytest.MonkeyPatc
     bed.check()
 
 
+@pytest.mark.parametrize("writes_s", [0, 500])
+def test_a_learner_is_fed_at_leisure_and_gains_on_any_writer(writes_s: int) -> None:
+    """Decision 101: at its own pace it would get 250 entries a second here."""
+    bed = Bed(1, BedSettings(kept_bytes=1 << 20))
+    leader = bed.wait_leader()
+    for _ in range(150):
+        bed.write(leader, padding=120)
+        bed.world.run_for(0.005)
+    new = _wiped(bed, next(host for host in bed.hosts.values() if host is not leader))
+    leader.run(lambda raft: raft.set_learners([new.name]))
+
+    def behind_after(seconds: float) -> int:
+        for _ in range(round(seconds * writes_s)):
+            bed.write(leader, padding=120)
+            bed.world.run_for(1 / writes_s)
+        bed.world.run_for(0 if writes_s else seconds)
+        return _raft(leader).commit_index - _raft(leader).match_index(new.name)
+
+    assert behind_after(0.4) > 40 or writes_s
+    assert behind_after(1.0) < 20
+    bed.check()
+
+
 def test_a_follower_may_read_at_once() -> None:
     """P8, and quickly: the barrier's answer also tells the follower what is committed."""
     bed, leader, others = _ready()

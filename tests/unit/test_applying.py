@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, cast
 
+import pytest
+
 from sos.clock import Clock, ManualClock
 from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.applying import Applying
@@ -20,6 +22,7 @@ class _Behind:
     def __init__(self, last: int) -> None:
         self.last, self.applied = last, 1
         self.commands: dict[int, bytes] = {}  # all others are NO_OPs
+        self.entries_read = 0
 
     def commit_index(self) -> int:
         return self.last
@@ -39,30 +42,69 @@ class _Behind:
     def forget_cached(self, index: int) -> None:
         """Their pages are free."""
 
-    def read_entries(self, first: int, count: int, _: int) -> list[Entry]:
-        return [
-            (self.commands.get(index, NO_OP), index, 1) for index in range(first, first + count)
-        ]
+    def read_entries(self, first: int, count: int, bytes_max: int) -> list[Entry]:
+        entries: list[Entry] = []
+        for index in range(first, first + count):
+            command = self.commands.get(index, NO_OP)
+            bytes_max -= len(command)
+            if entries and bytes_max < 0:
+                break
+            entries.append((command, index, 1))
+        self.entries_read += len(entries)
+        return entries
+
+
+class _Slow(MapMachine):
+    """Takes its time. ``commits``: how many entries each had."""
+
+    def __init__(self, *, entry_s: float, commit_s: float = 0.0) -> None:
+        super().__init__(MemberList(members=()))
+        self.clock, self._entry_s, self._commit_s = ManualClock(), entry_s, commit_s
+        self.commits: list[int] = []
+
+    def apply(self, entries: Sequence[LogEntry], /, *, hold: bool = False) -> Sequence[object]:
+        self.clock.advance(self._entry_s * len(entries))
+        return super().apply(entries, hold=hold)
+
+    def commit(self) -> None:
+        self.clock.advance(self._commit_s)
+        before = self.index
+        super().commit()
+        self.commits.append(self.index - before)
+
+    def backlog(self, count: int) -> _Behind:
+        node = _Behind(last=1 + count)
+        node.commands = {n: COMMAND + self.encode(n, 20_000) for n in range(2, 2 + count)}
+        return node
 
 
 class _Nobody:
     """Of a follower nobody waits for results, and lists are not followed here."""
+
+    def __init__(self, *, is_newcomer: bool = False) -> None:
+        self.is_newcomer = is_newcomer
 
     def answer(self, *_: object) -> None: ...
     def applied(self, _: int) -> None: ...
 
 
 def _applying(
-    node: _Behind, machine: MapMachine, *, gather_s: float = 0.0, clock: Clock | None = None
+    node: _Behind,
+    machine: MapMachine,
+    *,
+    gather_s: float = 0.0,
+    clock: Clock | None = None,
+    is_newcomer: bool = False,
+    entries_max: int = 10,
 ) -> Applying:
     return Applying(
         core=cast(Any, node),
         log=cast(Any, node),
         machine=machine,
-        membership=cast(Any, _Nobody()),
+        membership=cast(Any, _Nobody(is_newcomer=is_newcomer)),
         proposals=cast(Any, _Nobody()),
         clock=clock or SimClock(World(1)),
-        settings=RaftSettings(apply_entries_max=10, apply_gather_s=gather_s),
+        settings=RaftSettings(apply_entries_max=entries_max, apply_gather_s=gather_s),
         wake=lambda: None,
         flush_results=lambda: None,
         has_room=lambda: True,
@@ -108,15 +150,8 @@ def test_no_reader_finds_a_laborious_entry_waiting() -> None:
 
 def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
     """P17: heartbeats are sent and answered by the same thread."""
-    clock, node = ManualClock(), _Behind(last=11)
-
-    class Slow(MapMachine):
-        def apply(self, entries: Sequence[LogEntry], /, *, hold: bool = False) -> Sequence[object]:
-            clock.advance(0.1 * len(entries))
-            return super().apply(entries, hold=hold)
-
-    machine = Slow(MemberList(members=()))
-    node.commands = {index: COMMAND + machine.encode(index, 20_000) for index in range(2, 12)}
+    machine = _Slow(entry_s=0.1)
+    clock, node = machine.clock, machine.backlog(10)
     applying = _applying(node, machine, clock=clock)
 
     for _ in range(10):
@@ -125,3 +160,22 @@ def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
         assert clock.monotonic() - before < 0.2
 
     assert node.applied == 11
+    assert node.entries_read == 10, "what a turn leaves is not read for it"
+
+
+@pytest.mark.parametrize(("commit_s", "most"), [(0.001, 6), (0.04, 81)], ids=["ssd", "slow disk"])
+def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, most: int) -> None:
+    """Decision 101: a commit of 16 MiB kept the syncs of clients on the same disk waiting for 30 ms."""
+    machine = _Slow(entry_s=0.001, commit_s=commit_s)
+    clock, node = machine.clock, machine.backlog(500)
+    applying = _applying(
+        node, machine, clock=clock, gather_s=0.04, is_newcomer=True, entries_max=1024
+    )
+    began_s = clock.monotonic()
+
+    for _ in range(500):  # no time passes between them: nothing waits for more to gather
+        applying.turn()
+
+    assert node.applied == node.last
+    assert max(machine.commits) <= most
+    assert clock.monotonic() - began_s < 1.7 * 500 * 0.001

@@ -138,8 +138,7 @@ def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, is_dropped: bool) ->
 
     async def read() -> bytes:
         await bed.put(blob(1), data)
-        async with await bed.files.open(blob(1)) as file:
-            file.bypass_cache()
+        async with await bed.files.open(blob(1), is_direct=True) as file:
             if is_dropped:
                 await bed.files.drop(blob(1))
             return b"".join([bytes(piece) async for piece in file.read(0, len(data))])

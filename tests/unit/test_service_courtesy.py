@@ -10,6 +10,10 @@ import pytest
 from sos.clock import ManualClock
 from sos.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
 from sos.service.courtesy import Courtesy
+from sos.siblings import Siblings
+from tests.sim.nodes.loop import SimLoop
+from tests.sim.nodes.streams import Streams
+from tests.sim.world import SimClock, World
 
 _READ_S, _WRITE_S = 0.001, 0.004
 
@@ -189,3 +193,47 @@ def test_an_election_in_a_rest_is_no_measure_of_peace() -> None:
     node.serve(0.6, copies=False)
     node.serve(0.08, slower=500, copies=False)
     assert node.serve(5, slower=5) == RESYNC_BYTES_S_MIN
+
+
+def pieces_beside_a_client(
+    *, waits_s: float, rests_s: float, pair: tuple[Siblings, Siblings] | None = None
+) -> list[bool]:
+    """A second of a copy whose pieces take a millisecond: for each, whether the client waited when it began."""
+    world = World(1)
+    clock = SimClock(world)
+    loop = SimLoop(world, clock, Streams(world), "n1")  # type: ignore[abstract]
+    gateways = [Courtesy(clock, siblings=one) for one in pair or (None,)]
+    is_waiting, met = False, []
+
+    async def client() -> None:
+        nonlocal is_waiting
+        while True:
+            is_waiting = True
+            await gateways[0].watch("write", asyncio.sleep(waits_s))
+            is_waiting = False
+            await asyncio.sleep(rests_s)
+
+    async def copy() -> None:
+        while True:
+            await gateways[-1].lull()
+            met.append(is_waiting)
+            await asyncio.sleep(0.001)
+
+    tasks = [loop.create_task(work()) for work in (client, copy)]
+    world.run_for(1.0)
+    assert not any(task.done() for task in tasks)
+    loop.die()
+    return met
+
+
+def test_copies_go_between_requests() -> None:
+    """Decision 101."""
+    met = pieces_beside_a_client(waits_s=0.007, rests_s=0.013)
+    assert not any(met)
+    assert len(met) > 500
+
+
+@pytest.mark.parametrize("waits_s", [0.003, 10.0], ids=["one after the other", "no answer"])
+def test_copies_go_on_beside_clients_that_never_rest(waits_s: float) -> None:
+    """A busy node has no lull, and its blobs need their copies all the same."""
+    assert len(pieces_beside_a_client(waits_s=waits_s, rests_s=0.0)) > 850

@@ -14,7 +14,7 @@ from sos.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
 from sos.service.courtesy import Courtesy
 from sos.siblings import Siblings, new_memory
 from tests.unit.test_blob_files import Bed, blob
-from tests.unit.test_service_courtesy import Node
+from tests.unit.test_service_courtesy import Node, pieces_beside_a_client
 from tests.unit.test_service_snapshots import COPY, N2, FakeExchange, Served
 
 Pair = tuple[Siblings, Siblings]
@@ -40,6 +40,11 @@ def test_copies_yield_to_the_clients_of_a_sibling(pair: Pair) -> None:
     assert node.serve(20, slower=3) == RESYNC_BYTES_S_MIN
     node.clock.advance(1)
     assert node.copying.allowed_bytes_s() == RESYNC_BYTES_S_MAX
+
+
+def test_copies_go_between_the_requests_of_a_sibling(pair: Pair) -> None:
+    """Decision 101: they share disk and processors."""
+    assert set(pieces_beside_a_client(waits_s=0.007, rests_s=0.013, pair=pair)) == {False}
 
 
 def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
