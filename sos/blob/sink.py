@@ -28,6 +28,9 @@ QUEUED_BYTES_MAX: Final = 4 * MIB  # beyond that ``write`` waits for the disk
 # Held by all bodies: from here on each writes what it has. Else many would hold less than FLUSH_BYTES each, and wait for
 # memory: on the smallest machine from 16 MiB on (``room.py``).
 _SCARCE_BYTES: Final = 8 * MIB
+# A copy syncs each block, or the next sync of a client's write has to empty the disk's cache of it. Once the disk has not
+# kept up, so much goes without (docs/decisions/0101).
+_UNSYNCED_BYTES: Final = 64 * MIB
 _READ_AGAIN_SHARE: Final = (
     32  # a block that is here costs that part of the turns of one that is copied
 )
@@ -86,6 +89,7 @@ class BlobSink:
         self._checksums = BlockChecksums()
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
+        self._syncs_from = FLUSH_BYTES  # the size from which a copy's writes are synced
         self._job: asyncio.Future[None] | None = None
         self._error: BaseException | None = None
         # Used by one thread job at a time:
@@ -145,6 +149,7 @@ class BlobSink:
         if self._queued_bytes >= FLUSH_BYTES or held_bytes() > _SCARCE_BYTES:
             self._start_flush()
         while self._queued_bytes > QUEUED_BYTES_MAX:
+            self._syncs_from = self.size_bytes + _UNSYNCED_BYTES
             assert self._job is not None
             await asyncio.wait((self._job,))
             self._start_flush()
@@ -207,7 +212,8 @@ class BlobSink:
             self._reap()
         pieces, self._queued, self._queued_bytes = self._queued, [], 0
         if self._error is None and pieces:
-            self._job = self._spool.threads.submit(self._write_pieces, pieces)
+            syncs = self._is_copy and self.size_bytes >= self._syncs_from
+            self._job = self._spool.threads.submit(self._write_pieces, pieces, syncs=syncs)
             self._job.add_done_callback(self._go_on)
 
     def _go_on(self, job: asyncio.Future[None]) -> None:
@@ -253,11 +259,10 @@ class BlobSink:
         if isinstance(self._spool.disk, DirectDisk):
             self._direct = self._spool.disk.open_direct(self._temporary)
 
-    def _write_pieces(self, pieces: list[Buffer]) -> None:
+    def _write_pieces(self, pieces: list[Buffer], *, syncs: bool) -> None:
         try:
             self._append(pieces, is_whole=False)
-            if self._is_copy:
-                # Else the next sync of a client's write has to empty the disk's cache of them (docs/decisions/0101).
+            if syncs:
                 assert self._file is not None
                 self._file.fdatasync()
         except OSError as error:

@@ -246,6 +246,7 @@ class Member:
         self.raft.on_app = self._inbox.take
         self.raft.flush_results = self._flush_results
         self._is_tick_due = False
+        self._later_tick_at_s = 0.0
         self._later_tick: asyncio.TimerHandle | None = None
         self._is_closed = False
         self._is_removed = self._is_ending = False
@@ -311,8 +312,14 @@ class Member:
             self._loop.call_soon(self._tick)
 
     def _schedule_later_tick(self, after_s: float) -> None:
-        if self._later_tick is None:
-            self._later_tick = self._loop.call_later(after_s, self._tick_later)
+        """The earliest wish counts: that turn asks again for whoever still rests."""
+        at_s = self._loop.time() + after_s
+        if self._later_tick is not None:
+            if self._later_tick_at_s <= at_s:
+                return
+            self._later_tick.cancel()
+        self._later_tick_at_s = at_s
+        self._later_tick = self._loop.call_later(after_s, self._tick_later)
 
     def _tick_later(self) -> None:
         self._later_tick = None

@@ -123,7 +123,7 @@ class Applying:
 
     def _work_s(self) -> float:
         """For how long entries of a backlog share a transaction."""
-        if not self._membership.is_newcomer:
+        if self._core.is_leader() or not self._membership.is_newcomer:
             return inf
         return max(_NEWCOMER_WORK_S, _NEWCOMER_WORK_TIMES * self._commit_s)
 

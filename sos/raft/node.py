@@ -119,7 +119,7 @@ class RaftNode:
             clock=clock,
             settings=settings,
             can_spare=lambda peer: self._membership.can_spare(peer),
-            is_learner=lambda peer: peer not in self._membership.voters,
+            is_learner=lambda peer: peer in self._membership.learners,
         )
         self._membership = membership = Membership(
             self_id=self.self_id,

@@ -38,9 +38,9 @@ _ALONE_AFTER_S: Final = 0.5  # without a client
 _STEP_S: Final = 0.1
 _STEP_WAITS: Final = 12  # fewer say less: one stall of a disk makes the only two of a step late
 _WELL_AFTER_S: Final = 3.0  # without a late one: then few say enough
-_LULL_S: Final = 0.001  # without a client that waits: by then its answer has left
-_LULL_WAIT_S_MAX: Final = 0.02
-_NO_LULL_S: Final = 0.2  # after one was waited for in vain, none is for so long
+_LULL_S: Final = 0.002  # without a client that waits: by then its answer has left
+_LULL_WAIT_S_MAX: Final = 0.06
+_NO_LULL_S: Final = 0.6  # after one was waited for in vain, none is for so long
 
 
 class _Calm:
@@ -137,7 +137,7 @@ class Courtesy:
             if now - began >= _LULL_WAIT_S_MAX:
                 self._no_lull_until = now + _NO_LULL_S
                 return
-            await asyncio.sleep(_LULL_S)
+            await asyncio.sleep(_LULL_S / 2)
             now = self._clock.monotonic()
 
     def _is_lull(self, now: float) -> bool:

@@ -273,8 +273,25 @@ def test_a_copy_leaves_nothing_for_the_syncs_of_others() -> None:
     assert crc64nvme(inode.durable) == crc64nvme(block)
 
 
-@pytest.mark.parametrize("fails", [False, True], ids=["killed", "sync failed"])
-def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
+def test_a_copy_that_waits_for_its_disk_does_without_those_syncs() -> None:
+    """Decision 101: on a slow disk they would be its limit. Here all blocks come at once."""
+    disk = _simulated()
+
+    async def copy() -> None:
+        async with _files(disk).create(BLOB, is_copy=True) as sink:
+            for _ in range(12):
+                await sink.write(bytes(MIB))
+            await sink.commit()
+
+    asyncio.run(copy())
+    disk.power_loss(random.Random(1))
+
+    assert disk.calls["fdatasync"] == 1
+    assert asyncio.run(_read(_files(disk), BLOB)) == bytes(12 * MIB)
+
+
+@pytest.mark.parametrize("failing", ["rename", "fdatasync", "fsync"])
+def test_a_begun_copy_counts_as_the_disk_has_it(failing: str) -> None:
     """P12, scenario 40: after a failed sync memory goes on to show what the disk lost; a copy must not go on with that."""
     content = random.Random(1).randbytes(3 * MIB)
     disk = _simulated()
@@ -282,8 +299,11 @@ def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
 
     async def one_life() -> None:
         sink = _files(disk).create(BLOB, is_copy=True)
-        disk.fail("fdatasync" if fails else "rename", 1, "eio")
-        await sink.write(content)
+        disk.fail(failing, 1, "eio")
+        # What fills no block is written at the end, before the last sync.
+        cut = len(content) - (MIB // 2 if failing == "fsync" else 0)
+        await sink.write(content[:cut])
+        await sink.write(content[cut:])
         with pytest.raises(FatalStop):
             await sink.commit()
 
@@ -299,4 +319,4 @@ def test_a_begun_copy_counts_as_the_disk_has_it(*, fails: bool) -> None:
     disk.rename(f"/blobs/tmp/{token}/{name}", f"/blobs/{BEGUN}/{BLOB.hex()}")  # as a start does
     crc = asyncio.run(next_life())
 
-    assert (crc == crc64nvme(content).to_bytes(8, "big")) == (not fails)
+    assert (crc == crc64nvme(content).to_bytes(8, "big")) == (failing == "rename")

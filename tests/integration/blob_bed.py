@@ -61,12 +61,14 @@ class Node:
         self.lost: list[BlobId] = []
         self.late: list[tuple[BlobId, NodeId]] = []
         self.refused: dict[NodeId, str] = {}
+        self.lulls = 0  # how often one was waited for
         self.server = PeerServer(
             self.files,
             self.identity,
             is_named=self.named.__contains__,
             on_lost=self.lost.append,
             admit=self.refused.get,
+            lull=self.lull,
         )
         self.peers = PeerClient(self.identity)
         self.writer = self.new_writer()
@@ -82,6 +84,9 @@ class Node:
         self.address = PeerAddress(
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
         )
+
+    async def lull(self) -> None:
+        self.lulls += 1
 
     def new_writer(
         self, *, room: UploadRoom | None = None, clock: Clock | None = None

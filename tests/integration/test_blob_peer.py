@@ -1571,6 +1571,39 @@ def _is_cached(path: Path) -> bool:
     return bool(answer.value & 1)
 
 
+def _leaves_cache(path: Path) -> bool:
+    """Take a file out of memory; whether it can be read without coming back. Not so on tmpfs."""
+    with closing(SystemDisk().open(str(path))) as file:
+        file.drop_cache()
+    direct = SystemDisk().open_direct(str(path))
+    if direct is not None:
+        direct.close()
+    return direct is not None and not _is_cached(path)
+
+
+@pytest.mark.parametrize("size", [300_000, MIB])
+def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, size: int) -> None:
+    """Decision 101: it waits for lulls and leaves the page cache alone; a client's read through another node does neither."""
+
+    async def test(made: list[Node]) -> None:
+        source, other, target = made
+        written = await source.write(blob(1), body(size), [source, other])
+        assert await target.read(written, [source]) == body(size)
+        assert source.lulls == 0
+        can_bypass = _leaves_cache(source.file(blob(1)))
+
+        await target.reader.pull(
+            blob_id=blob(1), size_bytes=size, crc64=written.crc64, holders=[source.address]
+        )
+
+        assert source.lulls == 2
+        if not can_bypass:
+            pytest.skip("this file system cannot do without the page cache")
+        assert not _is_cached(source.file(blob(1)))
+
+    run(tmp_path, 3, test)
+
+
 # The second file ends with a page, the third a byte later.
 @pytest.mark.parametrize("size", [20_000, 65_472, 65_473, RESYNC_BUNDLE_BLOB_BYTES])
 def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) -> None:
@@ -1579,17 +1612,13 @@ def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) ->
     async def test(made: list[Node]) -> None:
         source, target = made
         stored = await source.put(blob(1), body(size))
-        with closing(SystemDisk().open(str(source.file(blob(1))))) as file:
-            file.drop_cache()
-        direct = SystemDisk().open_direct(str(source.file(blob(1))))
-        if direct is not None:
-            direct.close()
-        can_bypass = direct is not None and not _is_cached(source.file(blob(1)))  # not so tmpfs
-        BundleServer(source.files).serve(source.server)
+        can_bypass = _leaves_cache(source.file(blob(1)))
+        BundleServer(source.files, lull=source.lull).serve(source.server)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
 
         await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
 
+        assert source.lulls == 2, "before it is read, and before it is sent"
         cached = [_is_cached(node.file(blob(1))) for node in made]
         assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
         if not can_bypass:

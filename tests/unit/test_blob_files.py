@@ -132,9 +132,10 @@ def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("is_dropped", [False, True])
-def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, is_dropped: bool) -> None:
+@pytest.mark.parametrize("size", [1, MIB, 2 * MIB + 77])
+def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, size: int, is_dropped: bool) -> None:
     """P7: also the last one, which fills no pages, and those of a file that has lost its name meanwhile."""
-    data = body(2 * MIB + 77)
+    data = body(size)
 
     async def read() -> bytes:
         await bed.put(blob(1), data)
