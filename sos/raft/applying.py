@@ -146,15 +146,18 @@ class Applying:
         self._log.sync()  # nothing is applied or answered before the own copy is durable
         settings = self._settings
         stop = min(commit_index + 1, first + settings.apply_entries_max)
-        left_bytes = settings.apply_bytes_max
+        applied_bytes = 0
         ends_s = min(self._clock.monotonic() + _TURN_S, self._enough_at_s)
         while True:
             # No more than is applied: the next turn would read the rest again.
-            entries = self._log.read_entries(first, stop - first, min(left_bytes, _RUN_BYTES))
+            entries = self._log.read_entries(first, stop - first, _RUN_BYTES)
+            run_bytes = sum([len(entry[0]) for entry in entries])
+            if applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max:
+                return first - 1
             self._apply(entries)
             first += len(entries)
-            left_bytes -= sum([len(entry[0]) for entry in entries])
-            if first == stop or left_bytes <= 0 or self._clock.monotonic() >= ends_s:
+            applied_bytes += run_bytes
+            if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
 
     def _apply(self, entries: list[Entry]) -> None:

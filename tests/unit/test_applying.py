@@ -179,3 +179,16 @@ def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, 
     assert node.applied == node.last
     assert max(machine.commits) <= most
     assert clock.monotonic() - began_s < 1.7 * 500 * 0.001
+
+
+def test_a_turn_applies_no_more_bytes_than_it_may() -> None:
+    """The disk is asked for room once a turn."""
+    machine = _Slow(entry_s=0.0)
+    node = machine.backlog(300)
+    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
+    applying.want(2)
+
+    applying.turn()
+
+    applied_bytes = sum(len(node.commands[index]) for index in range(2, node.applied + 1))
+    assert 0 < applied_bytes <= RaftSettings().apply_bytes_max
