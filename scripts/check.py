@@ -19,6 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import IO
 
@@ -171,6 +172,8 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     results = {part.name: (True, 0.0) for part in parts}
     running: list[Job] = []
     told = time.monotonic()
+    # On a disk that discards what is freed, the files of one command took two minutes to go: no lane waits for that.
+    remover = ThreadPoolExecutor(LANES)
     try:
         while waiting or running:
             while waiting and len(running) < LANES:
@@ -189,7 +192,7 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
                 say(f"--- {job.part.name}: {job.part.purpose} ({job.seconds:.0f} s)")
                 job.show()
                 if passed:
-                    job.remove_files()
+                    remover.submit(job.remove_files)
             if time.monotonic() - told > LIFE_SIGN_S:
                 told = time.monotonic()
                 names = ", ".join(f"{job.part.name} for {job.seconds:.0f} s" for job in running)
@@ -198,7 +201,8 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     finally:
         for job in running:
             job.end()
-            job.remove_files()
+            remover.submit(job.remove_files)
+        remover.shutdown()
     return results
 
 

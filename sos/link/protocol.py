@@ -14,7 +14,6 @@ from typing import Any, Final
 from sos.catalog.model import BlobId, NodeId
 from sos.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.packing import PackingError, pack, unpack
-from sos.runs import runs
 from sos.values import value
 
 _LENGTH: Final = struct.Struct(">I")
@@ -185,7 +184,12 @@ def answers_by_frame(
 ) -> Iterator[list[tuple[bytes, int, bytes]]]:
     """(request id, answer, result) in runs that fit into one frame: the result of a DeleteObjects may have 11 KB."""
     least_bytes = _ANSWERS_BYTES // _ANSWERS_MAX + 1
-    return runs(answers, lambda row: max(len(row[2]), least_bytes), _ANSWERS_BYTES)
+    start = size_bytes = 0
+    for stop, (_, _, result) in enumerate(answers, 1):
+        size_bytes += max(len(result), least_bytes)
+        if size_bytes >= _ANSWERS_BYTES or stop == len(answers):
+            yield answers[start:stop]
+            start, size_bytes = stop, 0
 
 
 def check_operations(rows: object) -> list[tuple[bytes, int, bytes]]:

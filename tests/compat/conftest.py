@@ -12,12 +12,16 @@ from __future__ import annotations
 import itertools
 import os
 import ssl
+import threading
 import urllib.parse
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
+import boto3
 import pytest
+from botocore.config import Config
 
 from sos.tls import tls_context
 from tests.compat.raw import Credentials, RawClient
@@ -111,3 +115,42 @@ def site(
 @pytest.fixture
 def bucket(site: Site) -> str:
     return site.new_bucket()
+
+
+class Turns:
+    """boto3 clients of all endpoints, used in turn."""
+
+    def __init__(self, site: Site) -> None:
+        config = Config(
+            signature_version="s3v4",
+            s3={"addressing_style": "path"},
+            retries={"max_attempts": 0},
+            max_pool_connections=20,
+        )
+        self.clients = [
+            boto3.client(
+                "s3",
+                endpoint_url=url,
+                aws_access_key_id=site.credentials.access_key,
+                aws_secret_access_key=site.credentials.secret_key,
+                region_name=site.credentials.region,
+                verify=str(site.certificate) if site.certificate else True,
+                config=config,
+            )
+            for url in site.urls
+        ]
+        self._turn = itertools.cycle(self.clients)
+        self._lock = threading.Lock()
+
+    def __getattr__(self, name: str) -> Any:
+        with self._lock:
+            return getattr(next(self._turn), name)
+
+
+@pytest.fixture(scope="module")
+def s3(site: Site) -> Iterator[Turns]:
+    """Of a whole file: making them takes longer than most tests."""
+    turns = Turns(site)
+    yield turns
+    for client in turns.clients:
+        client.close()

@@ -4,7 +4,7 @@ signature (s3.md 1.3); by boto3, over HTTP, over TLS, and with each request on a
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
@@ -12,19 +12,11 @@ import pytest
 
 from tests.compat.conftest import Site
 from tests.compat.raw import RawResponse, crc32_base64
-from tests.compat.test_multipart import Turns, refused
+from tests.compat.test_multipart import refused
 
 ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers"
 ENFORCED = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
 WRITER = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 def ask(

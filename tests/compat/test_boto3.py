@@ -29,7 +29,7 @@ CONFIGS: dict[str, Any] = {
 }
 
 
-@pytest.fixture(params=CONFIGS, ids=list(CONFIGS))
+@pytest.fixture(scope="module", params=CONFIGS, ids=list(CONFIGS))
 def s3(site: Site, request: pytest.FixtureRequest) -> Iterator[Any]:
     config = Config(signature_version="s3v4", retries={"max_attempts": 0}, **CONFIGS[request.param])
     client = boto3.client(

@@ -6,17 +6,14 @@ be the truth on the others.
 
 from __future__ import annotations
 
-import itertools
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.compat.conftest import Site
+from tests.compat.conftest import Site, Turns
 
 ODD_KEYS = (
     *("ünïcode/日本語", "emoji😀", "a b+c", "a%2Fb", "%", "a//b", "//", "/", "/lead", "trail/", ".", ".."),
@@ -24,39 +21,6 @@ ODD_KEYS = (
     *("x" * 1024, "é" * 512, " lead", "trail ", "q?x=1", "#f", "a&b=c;d", "<k>&\"'", "\u202ertl", "\ufffe"),
     *("NFC\u00e9", "NFDe\u0301", "data.mdb", "?uploads", "`$(x)`", "~", "*", "(a)!", "=", "@"),
 )  # fmt: skip
-
-
-class Turns:
-    """boto3 clients of every endpoint, used in turn."""
-
-    def __init__(self, site: Site) -> None:
-        self._clients = [
-            boto3.client(
-                "s3",
-                endpoint_url=url,
-                aws_access_key_id=site.credentials.access_key,
-                aws_secret_access_key=site.credentials.secret_key,
-                region_name=site.credentials.region,
-                verify=str(site.certificate) if site.certificate else None,
-                config=Config(signature_version="s3v4", retries={"max_attempts": 0}),
-            )
-            for url in site.urls
-        ]
-        self._turn = itertools.cycle(self._clients)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(next(self._turn), name)
-
-    def close(self) -> None:
-        for client in self._clients:
-            client.close()
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Turns]:
-    turns = Turns(site)
-    yield turns
-    turns.close()
 
 
 def told(call: Callable[[], Any]) -> tuple[int, str, str]:

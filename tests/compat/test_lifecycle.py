@@ -5,13 +5,9 @@ What goes when is in ``tests/unit/test_catalog_lifecycle.py``, on a clock that m
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import Turns, complete, create, put_part, refused
+from tests.compat.test_multipart import complete, create, put_part, refused
 
 RULES = [
     {
@@ -29,14 +25,6 @@ RULES = [
         "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1},
     },
 ]
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 def test_rules_come_and_go(s3: Any, bucket: str) -> None:

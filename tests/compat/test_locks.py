@@ -6,15 +6,13 @@ What binds until when is in ``tests/unit/test_catalog_locks.py``, on a clock tha
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
 import pytest
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import Turns, complete, create, put_part, refused
+from tests.compat.test_multipart import complete, create, put_part, refused
 
 ENABLED = {"ObjectLockEnabled": "Enabled"}
 DAILY = ENABLED | {"Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
@@ -22,14 +20,6 @@ FOR_A_DAY = {
     "ObjectLockMode": "GOVERNANCE",
     "ObjectLockRetainUntilDate": datetime.now(UTC).replace(microsecond=0) + timedelta(days=1),
 }
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 @pytest.fixture

@@ -4,23 +4,17 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import itertools
-import threading
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-import boto3
 import pytest
 from awscrt.checksums import XXHash
 from boto3.s3.transfer import TransferConfig
-from botocore.config import Config
 from botocore.exceptions import ClientError
-
-from tests.compat.conftest import Site
 
 MIB = 1024 * 1024
 PART = 5 * MIB
@@ -34,44 +28,6 @@ HASHES: dict[str, Callable[[bytes], bytes]] = {
     "XXHASH128": XXHash.compute_xxhash3_128,
 }
 SMALL = TransferConfig(multipart_threshold=PART, multipart_chunksize=PART)
-
-
-class Turns:
-    """boto3 clients of all endpoints, used in turn."""
-
-    def __init__(self, site: Site) -> None:
-        config = Config(
-            signature_version="s3v4",
-            s3={"addressing_style": "path"},
-            retries={"max_attempts": 0},
-            max_pool_connections=20,
-        )
-        self.clients = [
-            boto3.client(
-                "s3",
-                endpoint_url=url,
-                aws_access_key_id=site.credentials.access_key,
-                aws_secret_access_key=site.credentials.secret_key,
-                region_name="us-east-1",
-                verify=str(site.certificate) if site.certificate else True,
-                config=config,
-            )
-            for url in site.urls
-        ]
-        self._turn = itertools.cycle(self.clients)
-        self._lock = threading.Lock()
-
-    def __getattr__(self, name: str) -> Any:
-        with self._lock:
-            return getattr(next(self._turn), name)
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 def data_of(size: int, seed: int = 0) -> bytes:

@@ -8,7 +8,7 @@ import hashlib
 import hmac
 import http.client
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 from xml.etree import ElementTree
@@ -16,17 +16,9 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.compat.conftest import Site
-from tests.compat.test_multipart import Turns, data_of, read
+from tests.compat.test_multipart import data_of, read
 
 BOUNDARY = "----sos-form-7MA4YWxkTrZu0gW"
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 class Answer:

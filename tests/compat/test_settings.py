@@ -6,7 +6,6 @@ from __future__ import annotations
 import base64
 import hashlib
 import http.client
-from collections.abc import Iterator
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -14,19 +13,11 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.compat.conftest import Site
-from tests.compat.test_multipart import PART, Turns, complete, create, data_of, put_part, refused
+from tests.compat.test_multipart import PART, complete, create, data_of, put_part, refused
 from tests.compat.test_versioning import set_versioning
 
 TAGS = [{"Key": "team", "Value": "a b"}, {"Key": "größe", "Value": ""}]
 MANY = [{"Key": f"k{number}", "Value": "v"} for number in range(11)]
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
 
 
 def tags_of(s3: Any, bucket: str, key: str = "k", **more: Any) -> dict[str, str]:

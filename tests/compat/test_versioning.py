@@ -3,22 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 import pytest
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import Turns, complete, create, put_part, read, refused
-
-
-@pytest.fixture
-def s3(site: Site) -> Iterator[Any]:
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
+from tests.compat.test_multipart import complete, create, put_part, read, refused
 
 
 @pytest.fixture

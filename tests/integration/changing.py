@@ -16,6 +16,7 @@ from unittest import mock
 from sos.cli.main import main
 from sos.errors import EXIT_REMOVED
 from tests.integration.cluster import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, free_ports
+from tests.integration.fork_server import FORK_SERVERS
 from tests.integration.stores import BUCKET, KIB, ROOT, content
 from tests.load.client import Connection, ConnectionLost
 
@@ -38,14 +39,7 @@ class Said(NamedTuple):
 
 def run_sos(*arguments: str) -> subprocess.CompletedProcess[str]:
     """A command on a stopped node's directory, as a person runs it."""
-    return subprocess.run(
-        [sys.executable, "-m", "sos", *arguments],
-        capture_output=True,
-        text=True,
-        cwd=REPOSITORY,
-        timeout=120,
-        check=False,
-    )
+    return FORK_SERVERS.of("n1").run(*arguments, timeout_s=120)  # that one is loaded already
 
 
 def member(node: TestNode, *arguments: str) -> Said:

@@ -1,4 +1,4 @@
-"""`sos serve` as a copy of an interpreter that has loaded its modules: loading was a sixth of all checks (decision 100).
+"""`sos` as a copy of an interpreter that has loaded its modules: loading was a sixth of all checks (decision 100).
 
 The copy runs the real entry with its own arguments, variables and output, and ends as any interpreter does.
 """
@@ -13,6 +13,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -43,7 +44,18 @@ class ForkServer:
 
     def start(self, arguments: Sequence[str], variables: Mapping[str, str], log: Path) -> Copy:
         """As ``sos ARGUMENTS </dev/null >>LOG 2>&1``."""
-        return Copy(self._ask("start", arguments, variables, str(log)), self)
+        return Copy(self._ask("start", arguments, variables, [str(log)] * 2), self)
+
+    def run(self, *arguments: str, timeout_s: float) -> subprocess.CompletedProcess[str]:
+        """As ``subprocess.run`` of ``sos ARGUMENTS``, with its output captured. Raises: TimeoutExpired."""
+        with tempfile.NamedTemporaryFile("r") as out, tempfile.NamedTemporaryFile("r") as err:
+            copy = Copy(self._ask("start", arguments, dict(os.environ), [out.name, err.name]), self)
+            try:
+                code = copy.wait(timeout_s)
+            finally:
+                copy.kill()
+                copy.wait()
+            return subprocess.CompletedProcess(["sos", *arguments], code, out.read(), err.read())
 
     def reap(self, pid: int) -> int:
         """The exit code of a copy that has ended. Until then nobody else gets its id."""
@@ -85,7 +97,7 @@ class Copy:
         if self.returncode is None:
             _ends_within(self.pid, timeout)
         if (code := self.poll()) is None:
-            raise subprocess.TimeoutExpired("sos serve", timeout or 0)
+            raise subprocess.TimeoutExpired("sos", timeout or 0)
         return code
 
     def send_signal(self, number: int) -> None:
@@ -143,7 +155,7 @@ class ForkServers:
 FORK_SERVERS: Final = ForkServers()
 
 
-def _serve() -> tuple[list[str], dict[str, str], str]:
+def _serve() -> tuple[list[str], dict[str, str], list[str]]:
     """Returns in each copy, with what was asked for."""
     for module in _LOADED:
         import_module(module)
@@ -153,19 +165,19 @@ def _serve() -> tuple[list[str], dict[str, str], str]:
     while message := os.read(0, _MESSAGE_BYTES_MAX):
         number, *words = json.loads(message)
         match words:
-            case "start", arguments, variables, log:
+            case "start", arguments, variables, outputs:
                 if (answer := os.fork()) == 0:
-                    return arguments, variables, log
+                    return arguments, variables, outputs
             case "reap", pid:
                 answer = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         os.write(0, b"%d %d" % (number, answer))
     raise SystemExit
 
 
-def _become(arguments: list[str], variables: dict[str, str], log: str) -> None:
+def _become(arguments: list[str], variables: dict[str, str], outputs: list[str]) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    with open(os.devnull, "rb") as nothing, open(log, "ab") as output:
-        for number, file in enumerate((nothing, output, output)):
+    for number, path in enumerate((os.devnull, *outputs)):
+        with open(path, "ab" if number else "rb") as file:
             os.dup2(file.fileno(), number)
     os.environ.clear()
     os.environ.update(variables)

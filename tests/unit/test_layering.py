@@ -99,7 +99,7 @@ CLOCK_PROTOCOLS = frozenset({"Clock", "IdSource"})
 PURE = frozenset(
     {
         *("sos.limits", "sos.errors", "sos.packing", "sos.checksum", "sos.settings", "sos.values"),
-        *("sos.levels", "sos.runs"),
+        "sos.levels",
         "sos.blob.stride",
         "sos.catalog.model",
         "sos.catalog.commands",
