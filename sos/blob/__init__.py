@@ -23,6 +23,7 @@ The public parts (``sos.blob`` itself imports nothing):
         .free_bytes() -> int;  .close()
     StoredBlob(blob_id, size_bytes, crc64)             crc64: 8 raw bytes, CRC64NVME of the whole blob
     errors: DiskFull (an OSError; ENOSPC, EDQUOT, reserve reached), FatalStop also goes to ``on_fatal`` (from any thread)
+``ids.py``      BlobIds(source).of_file(index), .of_inline_body(index) -> BlobId
 ``handshake.py`` PeerIdentity(cluster_id, node, cluster_key);  PeerAddress(node, address="HOST:PORT")
 ``peer.py``     PeerServer(files, identity, *, is_named: Callable[[BlobId], bool], on_lost, admit: Callable[[NodeId], str | None])
         await .start(sock) / await .close()            ``sock``: a listening socket that the supervisor hands down

@@ -38,7 +38,7 @@ def least_busy(
     holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
 ) -> list[PeerAddress]:
     """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
-    first = blob_id[-1] % max(len(holders), 1)  # equals share the work
+    first = blob_id[-2] % max(len(holders), 1)  # equals share the work
     return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
 
 

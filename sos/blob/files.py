@@ -336,7 +336,7 @@ class BlobFiles:
         return page
 
     def _scan(self, name: str) -> _SortedIds:
-        """The ids of one directory. They are spread by their last byte: all directories contribute to every page."""
+        """The ids of one directory. They are spread by their last byte: any directory may contribute to a page."""
         path = f"{self._directory}/{name}"
         self._sync_names(path)
         found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]

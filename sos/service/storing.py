@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
+from sos.blob.ids import BlobIds
 from sos.catalog.answers import Rejection
 from sos.catalog.model import BlobBody, BlobId, InlineBody
 from sos.errors import Corruption, NotAllowed, StorageFull, Unavailable
@@ -50,7 +51,7 @@ class BodyStore:
         self._members = members
         self._writer = writer
         self._reader = reader
-        self._ids = ids
+        self._ids = BlobIds(ids)
 
     def check_room(self, *, for_blob: bool = False) -> None:
         """For new rows of the catalog, or for a file, too. Raises: StorageFull."""
@@ -64,10 +65,11 @@ class BodyStore:
         Raises: Unavailable, OutcomeUnknown.
         """
         self.check_room()
-        blob = self._new_blob_id()
         expected = body.expected_bytes
         if expected is not None and expected <= INLINE_BYTES_MAX:
+            blob = self._ids.of_inline_body(self._access.link.applied_index)
             return await self._store_inline(propose, blob, body, await body.read_whole())
+        blob = self._new_blob_id()
         async with aclosing(aiter(body)) as chunks:  # it may hold a turn, which others wait for
             if expected is not None:
                 return await self._store_blob(propose, blob, body, chunks)
@@ -147,8 +149,7 @@ class BodyStore:
         await self._writer.drop(written.blob_id, self._members.all())
 
     def _new_blob_id(self) -> BlobId:
-        index = self._access.link.applied_index
-        return BlobId(index.to_bytes(8, "big") + self._ids.random_bytes(8))
+        return self._ids.of_file(self._access.link.applied_index)
 
 
 async def _as_bytes(stream: BlobStream) -> AsyncIterator[bytes]:

@@ -10,13 +10,14 @@ from typing import Any, Final, cast
 import pytest
 
 from sos.blob.format import file_bytes
-from sos.blob.layout import blob_path
+from sos.blob.layout import FAN_OUT, blob_path
 from sos.blob.peer_client import PeerClient
 from sos.catalog.commands import Command
 from sos.catalog.model import AccessKeyId, NodeId, WriteCondition
 from sos.gateway import UseCases
 from sos.limits import KIB, MIB
 from sos.service.access import ADMISSION, Admission
+from sos.service.courtesy import Courtesy
 from sos.service.requests import Target
 from tests.crash.calls import Run
 from tests.sim.nodes.clients import BUCKET
@@ -58,6 +59,62 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     assert once <= copied <= once + file_bytes(sizes[0])
     run.asked = target
     run.check()
+
+
+def test_small_copies_share_the_syncs_of_their_directories(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Decision 102: each had its own, and these were the limit of a resync."""
+    cluster, (leader, source, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    for number in range(64):
+        run.asked = (leader, source)[number % 2]
+        run.put(f"missed-{number}", 20 * KIB)
+    synced: list[str] = []
+    sync = target.disk.fsync_directory
+
+    def noted(path: str) -> None:
+        if path.removeprefix(f"{target.blobs}/") in FAN_OUT and target.disk.has_pending(path):
+            synced.append(path)
+        sync(path)
+
+    monkeypatch.setattr(target.disk, "fsync_directory", noted)
+    cluster.machines[target.name] = target
+
+    run.until(cluster.is_whole)
+
+    assert 1 <= len(synced) <= 8, synced
+
+
+@pytest.fixture
+def lulls(monkeypatch: pytest.MonkeyPatch) -> list[Courtesy]:
+    """Who waited for one, of the gateways that start after this."""
+    waited: list[Courtesy] = []
+    lull = Courtesy.lull
+
+    async def noted(courtesy: Courtesy) -> None:
+        waited.append(courtesy)
+        await lull(courtesy)
+
+    monkeypatch.setattr(Courtesy, "lull", noted)
+    return waited
+
+
+@pytest.mark.parametrize("size_bytes", [20 * KIB, 300 * KIB], ids=["bundled", "alone"])
+def test_holders_give_copies_in_lulls(lulls: list[Courtesy], run: Run, size_bytes: int) -> None:
+    """Decision 101, in whole gateways; what a client writes waits for none."""
+    cluster, (run.asked, _, target) = run.cluster, run.roles()
+    run.until(cluster.is_whole)
+    cluster.retire(target)
+    lulls.clear()
+    for number in range(2):
+        run.put(f"missed-{number}", size_bytes)
+    assert not lulls
+    cluster.machines[target.name] = target
+
+    run.until(cluster.is_whole)
+
+    assert lulls
 
 
 @pytest.mark.parametrize(("delay_s", "blocks_max"), [(0.0001, 2), (0.02, 8)], ids=["near", "far"])

@@ -1,0 +1,40 @@
+"""Ids of new blobs: the applied index at which the upload began (8 bytes), a number (7), the directory of its file (1).
+
+Blobs that follow each other share a directory, so one sync of it serves a whole bundle of copies (docs/decisions/0102).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.model import BlobId
+
+if TYPE_CHECKING:
+    from sos.clock import IdSource
+
+_RUN_BLOBS: Final = 128
+_NUMBER_BYTES: Final = 7
+
+
+class BlobIds:
+    """Those of one process. Two of one index are equal once in 2**64 times at most, whoever made them."""
+
+    def __init__(self, source: IdSource) -> None:
+        self._source = source
+        self._left = self._number = 0
+        self._directory = b""
+
+    def of_inline_body(self, index: int) -> BlobId:
+        """It takes no place in a run: files would lie apart where most bodies are small."""
+        return BlobId(index.to_bytes(8, "big") + self._source.random_bytes(8))
+
+    def of_file(self, index: int) -> BlobId:
+        """The next of a run, whose directory and first number are drawn."""
+        if not self._left:
+            drawn = self._source.random_bytes(8)
+            self._number, self._directory = int.from_bytes(drawn[:-1], "big"), drawn[-1:]
+            self._left = _RUN_BLOBS
+        self._left -= 1
+        self._number = (self._number + 1) % 256**_NUMBER_BYTES
+        number = self._number.to_bytes(_NUMBER_BYTES, "big")
+        return BlobId(index.to_bytes(8, "big") + number + self._directory)
