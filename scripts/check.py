@@ -202,7 +202,7 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
         for job in running:
             job.end()
             remover.submit(job.remove_files)
-        remover.shutdown()
+        remover.shutdown(wait=False)  # the summary first; the interpreter waits for it at its end
     return results
 
 

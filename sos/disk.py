@@ -12,8 +12,8 @@ import ctypes
 import errno
 import fcntl
 import os
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -103,6 +103,13 @@ class Disk(Protocol):
 
     def fsync_directory(self, path: str) -> None:
         """The names in ``path`` survive power loss. Raises: FatalStop."""
+        ...
+
+    def syncing_directory(self, path: str) -> AbstractContextManager[None]:
+        """``fsync_directory`` at the end of the block, for a directory that others sync too.
+
+        It also fails if a sync of theirs did meanwhile: that is told only to descriptors that were open then (fsync(2), EIO).
+        """
         ...
 
     def listing(self, path: str) -> list[str]:
@@ -295,13 +302,14 @@ class SystemDisk(SystemLooks):
         os.rmdir(path)
 
     def fsync_directory(self, path: str) -> None:
-        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(fd)
-        except OSError as error:
-            raise sync_failed(path, error) from error
-        finally:
-            os.close(fd)
+        with closing(_open_directory(path)) as directory:
+            directory.fsync()
+
+    @contextmanager
+    def syncing_directory(self, path: str) -> Iterator[None]:
+        with closing(_open_directory(path)) as directory:
+            yield
+            directory.fsync()
 
     def lock(self, path: str) -> SystemLock:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
@@ -334,6 +342,10 @@ class OwnersDisk(SystemDisk):
         if is_new:
             _give_to_owner(path)
         return lock
+
+
+def _open_directory(path: str) -> SystemFile:
+    return SystemFile(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC), path)
 
 
 def _give_to_owner(path: str) -> None:

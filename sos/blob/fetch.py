@@ -22,6 +22,7 @@ from sos.blob.pinning import Pinning
 from sos.blob.stride import next_stride
 from sos.blob.turns import Pace, at_once
 from sos.catalog.model import BlobId, NodeId
+from sos.checksum import crc32
 from sos.errors import Corruption, Unavailable
 from sos.failpoints import hit
 from sos.limits import BLOCK_BYTES, PEER_DEAD_S
@@ -38,7 +39,7 @@ def least_busy(
     holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
 ) -> list[PeerAddress]:
     """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
-    first = blob_id[-2] % max(len(holders), 1)  # equals share the work
+    first = crc32(blob_id) % max(len(holders), 1)  # equals share the work
     return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
 
 

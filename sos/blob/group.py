@@ -7,7 +7,7 @@ They are copies that no client waits for: they give way after each step, and lea
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 
 from sos.blob.begun import copy_name
@@ -64,14 +64,17 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
         for _, _, file in written:
             file.fsync()
             file.drop_cache()  # the next bundle gets these pages: fresh ones cost more than the writing
+            file.close()  # its directory needs a descriptor
         hit("resync.bundle.synced")
-        for blob_id, path, _ in written:
-            disk.rename(path, blob_path(spool.directory, blob_id))
-            moved += 1
-            job.give_way()
-        hit("resync.bundle.renamed")
-        for directory in {blob_directory(spool.directory, blob.blob_id) for blob in blobs}:
-            disk.fsync_directory(directory)
+        directories = {blob_directory(spool.directory, blob.blob_id) for blob in blobs}
+        with ExitStack() as syncs:
+            for directory in sorted(directories):
+                syncs.enter_context(disk.syncing_directory(directory))
+            for blob_id, path, _ in written:
+                disk.rename(path, blob_path(spool.directory, blob_id))
+                moved += 1
+                job.give_way()
+            hit("resync.bundle.renamed")
     except OSError as error:
         raise write_error(error, spool.temporary_directory) from error
     finally:

@@ -25,7 +25,7 @@ class BlobIds:
         self._directory = b""
 
     def of_inline_body(self, index: int) -> BlobId:
-        """It takes no place in a run: files would lie apart where most bodies are small."""
+        """Of a body that is known to be one. In a run it would keep files apart."""
         return BlobId(index.to_bytes(8, "big") + self._source.random_bytes(8))
 
     def of_file(self, index: int) -> BlobId:

@@ -316,10 +316,10 @@ class BlobSink:
             hit("put.spool.written")
             self._file.fsync()
             hit("put.spool.synced")
-            disk.rename(self._temporary, blob_path(directory, self._blob_id))
-            self._temporary = ""
-            hit("put.blob.renamed")
-            disk.fsync_directory(blob_directory(directory, self._blob_id))
+            with disk.syncing_directory(blob_directory(directory, self._blob_id)):
+                disk.rename(self._temporary, blob_path(directory, self._blob_id))
+                self._temporary = ""
+                hit("put.blob.renamed")
             hit("put.blob.dirsynced")
         except OSError as error:
             raise write_error(error, self._temporary) from error

@@ -12,7 +12,7 @@ from sos.values import value
 
 BlobId = NewType(
     "BlobId", bytes
-)  # 16 bytes: applied index when the upload began (8, big-endian) + 8 random
+)  # 16 bytes: applied index when the upload began (8, big-endian) + 8 (``blob/ids.py``)
 RequestId = NewType("RequestId", bytes)  # 16 bytes: gateway session (8) + counter (8, big-endian)
 AccessKeyId = NewType("AccessKeyId", str)
 NodeId = NewType(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 
 from sos.disk import FileIdentity, Lock, SystemFile, SystemLooks
 
@@ -88,6 +89,9 @@ class ReadOnlyDisk(SystemLooks):
 
     def fsync_directory(self, path: str) -> None:
         """Nothing."""
+
+    def syncing_directory(self, path: str) -> AbstractContextManager[None]:
+        return nullcontext()
 
     def lock(self, path: str) -> Lock:
         raise AssertionError("the verification locks the directory by itself")

@@ -117,28 +117,37 @@ def bucket(site: Site) -> str:
     return site.new_bucket()
 
 
-class Turns:
-    """boto3 clients of all endpoints, used in turn."""
-
-    def __init__(self, site: Site) -> None:
-        config = Config(
-            signature_version="s3v4",
-            s3={"addressing_style": "path"},
-            retries={"max_attempts": 0},
-            max_pool_connections=20,
+@pytest.fixture(scope="module")
+def boto3_clients(site: Site) -> Iterator[list[Any]]:
+    """One for each endpoint, for a whole file: making them takes longer than most tests."""
+    config = Config(
+        signature_version="s3v4",
+        s3={"addressing_style": "path"},
+        retries={"max_attempts": 0},
+        max_pool_connections=20,
+    )
+    clients = [
+        boto3.client(
+            "s3",
+            endpoint_url=url,
+            aws_access_key_id=site.credentials.access_key,
+            aws_secret_access_key=site.credentials.secret_key,
+            region_name=site.credentials.region,
+            verify=str(site.certificate) if site.certificate else True,
+            config=config,
         )
-        self.clients = [
-            boto3.client(
-                "s3",
-                endpoint_url=url,
-                aws_access_key_id=site.credentials.access_key,
-                aws_secret_access_key=site.credentials.secret_key,
-                region_name=site.credentials.region,
-                verify=str(site.certificate) if site.certificate else True,
-                config=config,
-            )
-            for url in site.urls
-        ]
+        for url in site.urls
+    ]
+    yield clients
+    for client in clients:
+        client.close()
+
+
+class Turns:
+    """boto3 clients, used in turn."""
+
+    def __init__(self, clients: list[Any]) -> None:
+        self.clients = clients
         self._turn = itertools.cycle(self.clients)
         self._lock = threading.Lock()
 
@@ -147,10 +156,6 @@ class Turns:
             return getattr(next(self._turn), name)
 
 
-@pytest.fixture(scope="module")
-def s3(site: Site) -> Iterator[Turns]:
-    """Of a whole file: making them takes longer than most tests."""
-    turns = Turns(site)
-    yield turns
-    for client in turns.clients:
-        client.close()
+@pytest.fixture
+def s3(boto3_clients: list[Any]) -> Turns:
+    return Turns(boto3_clients)

@@ -194,6 +194,26 @@ def test_power_loss_in_a_bundle(seed: int) -> None:
             assert asyncio.run(_read(after, blob.blob_id)) in (None, blob.data)
 
 
+@pytest.mark.parametrize("is_bundled", [False, True])
+def test_a_neighbours_failed_sync_of_the_directory_counts(is_bundled: bool) -> None:
+    """P12, scenario 40: it may have lost this name too, and the next sync of the directory succeeds."""
+    disk, path = _simulated(), blob_path("/blobs", BLOB)
+    files = _files(disk)
+
+    def neighbour() -> None:
+        if disk.exists(path):
+            disk.on_change = None
+            disk.fail("fsync_directory", 1, "eio")
+            with suppress(FatalStop):
+                disk.fsync_directory(os.path.dirname(path))
+
+    disk.on_change = neighbour
+    bundle = [SmallBlob(blob_id=BLOB, data=b"x", crc=crc64nvme(b"x"))]
+
+    with pytest.raises(FatalStop):
+        asyncio.run(files.store_small(bundle) if is_bundled else _store(files, BLOB, b"x"))
+
+
 @pytest.mark.parametrize("sync", ["file", "directory"])
 def test_power_loss_control(sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The test above sees what it is for: without the sync of the file, or of its directory, blobs are lost (M5, M6)."""

@@ -15,6 +15,7 @@ import os
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from sos.disk import FileIdentity, lock_is_held, sync_failed, write_all
@@ -271,6 +272,7 @@ class SimDisk:
         self.calls: Counter[str] = Counter()
         self.written: Counter[str] = Counter()  # bytes, by the path that a file was opened by
         self.planned: list[PlannedFault] = []
+        self._failed_syncs: Counter[str] = Counter()  # by directory
         # If a list: operation and path of each change, failed ones too.
         self.changed: list[tuple[str, str]] | None = None
         self.is_full = False  # no new names and blocks; what a file has already can be written
@@ -335,12 +337,27 @@ class SimDisk:
         try:
             self.begin("fsync_directory", path)
         except OSError as error:
+            self._failed_syncs[path] += 1
             raise sync_failed(path, error) from error
         if not self.ignore_syncs and self.has_pending(path):
             for change in [change for change in self.pending if change.touches(path)]:
                 change.apply(self.durable_names)
             self.pending = [change for change in self.pending if not change.touches(path)]
         self.done()
+
+    @contextmanager
+    def syncing_directory(self, path: str) -> Iterator[None]:
+        with self.open_directory(path):
+            yield
+            self.fsync_directory(path)
+
+    @contextmanager
+    def open_directory(self, path: str) -> Iterator[None]:
+        """Whoever has it open hears of each sync of it that fails meanwhile, as on Linux."""
+        failed = self._failed_syncs[path]
+        yield
+        if self._failed_syncs[path] > failed:
+            raise sync_failed(path, OSError(errno.EIO, "simulated: that of another"))
 
     def has_pending(self, path: str) -> bool:
         """Whether a change of a name in ``path`` is not durable yet."""

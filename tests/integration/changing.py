@@ -10,6 +10,7 @@ import sys
 import threading
 from collections.abc import Sequence
 from contextlib import redirect_stderr, redirect_stdout
+from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
@@ -39,7 +40,16 @@ class Said(NamedTuple):
 
 def run_sos(*arguments: str) -> subprocess.CompletedProcess[str]:
     """A command on a stopped node's directory, as a person runs it."""
-    return FORK_SERVERS.of("n1").run(*arguments, timeout_s=120)  # that one is loaded already
+    if FORK_SERVERS.are_used and (directory := Path(arguments[1])).is_dir():
+        return FORK_SERVERS.of(directory.name).run(*arguments, timeout_s=120)
+    return subprocess.run(
+        [sys.executable, "-m", "sos", *arguments],
+        capture_output=True,
+        text=True,
+        cwd=REPOSITORY,
+        timeout=120,
+        check=False,
+    )
 
 
 def member(node: TestNode, *arguments: str) -> Said:

@@ -13,8 +13,8 @@ import socket
 import struct
 import threading
 import tracemalloc
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, closing
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -845,13 +845,15 @@ def test_a_member_with_a_slow_disk_is_not_waited_for(
     async def test(made: list[Node]) -> None:
         released = threading.Event()
         disk = made[2].files._disk
-        plain = disk.fsync_directory
+        plain = disk.syncing_directory
 
-        def sync(path: str) -> None:
-            released.wait(20)
-            plain(path)
+        @contextmanager
+        def sync(path: str) -> Iterator[None]:
+            with plain(path):
+                yield
+                released.wait(20)
 
-        monkeypatch.setattr(disk, "fsync_directory", sync)
+        monkeypatch.setattr(disk, "syncing_directory", sync)
         await made[0].write(blob(1), body(100_000), made)
         await asyncio.sleep(SLOW_S)
         released.set()

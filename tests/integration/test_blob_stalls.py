@@ -37,14 +37,16 @@ def _stalled(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]
     """No sync of a directory returns on ``node``; yields those that wait."""
     released, waiting = threading.Event(), list[str]()
     disk = node.files._disk
-    plain = disk.fsync_directory
+    plain = disk.syncing_directory
 
-    def sync(path: str) -> None:
-        waiting.append(path)
-        released.wait(60)
-        plain(path)
+    @contextmanager
+    def sync(path: str) -> Iterator[None]:
+        with plain(path):
+            yield
+            waiting.append(path)
+            released.wait(60)
 
-    monkeypatch.setattr(disk, "fsync_directory", sync)
+    monkeypatch.setattr(disk, "syncing_directory", sync)
     try:
         yield waiting
     finally:

@@ -35,6 +35,8 @@ _SHORT_JOURNAL = {
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(128 * KIB),
 }
 
+pytestmark = pytest.mark.new_interpreters  # one `sos recover` loads its own modules
+
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:

@@ -405,10 +405,11 @@ def test_a_file_system_that_takes_no_change_ends_the_process(
 def test_directory_sync_error_ends_the_process(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """P19: the name is not durable without the directory's sync, so its failure counts as much."""
 
-    def failing(self: SystemDisk, path: str) -> None:
-        raise FatalStop(f"sync of {path} failed", exit_code=EXIT_DISK)
+    def failing(descriptor: int) -> None:
+        if os.path.isdir(descriptor):
+            raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr(SystemDisk, "fsync_directory", failing)
+    monkeypatch.setattr(os, "fsync", failing)
     with pytest.raises(FatalStop):
         bed.run(bed.put(blob(1), b"bytes"))
     assert len(bed.fatal) == 1

@@ -297,3 +297,18 @@ def test_ignored_syncs_lose_everything() -> None:
     disk.fsync_directory("/d")
 
     assert any(not state.exists("/d/a") for state in disk.power_loss_states())
+
+
+def test_a_shared_directory_is_open_before_its_names_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """fsync(2): a descriptor that is opened after the failed sync of another never hears of it."""
+    synced: list[int] = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
+    (tmp_path / "shared").mkdir()
+
+    with SystemDisk().syncing_directory(str(tmp_path / "shared")):
+        moved = (tmp_path / "shared").rename(tmp_path / "moved")
+        assert not synced
+
+    assert synced == [moved.stat().st_ino]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from sos.core.sync_times import SyncTimes
@@ -89,6 +91,12 @@ class ProcessDisk:
             self.synced()
         disk.fsync_directory(path)
         self.changed()
+
+    @contextmanager
+    def syncing_directory(self, path: str) -> Iterator[None]:
+        with self.alive().open_directory(path):
+            yield
+            self.fsync_directory(path)
 
     def listing(self, path: str) -> list[str]:
         return self.alive().listing(path)
