@@ -35,6 +35,15 @@ _STRANGER_BUFFER_BYTES: Final = (
 _BUFFER_BYTES: Final = 32 * KIB
 _RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP slows the sender
 _SENDING_BYTES_MAX: Final = 1 * MIB
+# Keepalive (RFC 9293 3.8.4): who only waits for an answer hears nothing of a machine that lost power, even once it is back.
+# A probe every 5 s; a minute without an answer to any ends the connection.
+_SOCKET_OPTIONS: Final = (
+    (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 5),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 12),
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+)
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -72,7 +81,8 @@ class Connection(asyncio.BufferedProtocol):
         self._transport.set_write_buffer_limits(high=_SENDING_BYTES_MAX)
         raw = transport.get_extra_info("socket")
         if raw is not None:
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            for option in _SOCKET_OPTIONS:
+                raw.setsockopt(*option)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._fail(error or ConnectionResetError("closed by the other side"))

@@ -11,6 +11,7 @@ import random
 import shutil
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, cast
 
@@ -42,6 +43,9 @@ class HardDisk(SystemDisk):
 
     def has_pending(self, path: str) -> bool:
         return True
+
+    def open_directory(self, path: str) -> AbstractContextManager[None]:
+        return nullcontext()  # no sync fails here
 
     def power_loss(self, rng: object) -> None:
         """Only a machine that is wiped afterwards loses its power here."""

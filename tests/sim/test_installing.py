@@ -106,6 +106,22 @@ def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
     assert run.machine.gateways[0] is gateway
 
 
+def test_a_source_that_lost_power_before_it_answered_is_asked_again(run: Run) -> None:
+    """P17, scenario 57: nothing tells of that on a connection that only waits; where it led again, the wait was ten minutes."""
+    cluster, world = run.cluster, run.cluster.world
+    _leave_behind(run)
+    source = cluster.leader()
+    assert source is not None
+    (third,) = (one for one in cluster.machines.values() if one not in (source, run.machine))
+    cluster.heal()
+    assert world.wait_for(lambda: world.counts["snapshot.copy.started"] > 0, 30.0, step_s=0.00001)
+
+    source.kill(power=True)
+    cluster.retire(third)  # so that no other leads
+
+    assert world.wait_for(lambda: world.counts[_INSTALLED] == 1, 15.0)
+
+
 def test_another_member_gives_the_copy_that_the_leader_cannot(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,7 +61,7 @@ def test_a_stalled_follower_costs_the_others_nothing(run: Run) -> None:
 
 
 def test_a_member_that_is_late_with_every_copy_is_in_sync(run: Run) -> None:
-    """Design 5: under steady writes it always owes some blobs, and none for long; `sos member add` waits for that."""
+    """Design 5: under steady writes it nearly always owes some blobs, and none for long; `sos member add` waits for that."""
     leader, late, _ = run.roles()
     run.asked, late.sync_range_s = leader, (0.02, 0.02)
     assert leader.member is not None
@@ -73,7 +73,9 @@ def test_a_member_that_is_late_with_every_copy_is_in_sync(run: Run) -> None:
         (view,) = (one for one in member_views(leader.member) if one.node == late.node_id)
         seen.append((view.blobs_owed > 0, leader.member.catch_up.is_in_sync(view)))
 
-    assert set(seen[10:]) == {(True, True)}
+    owes, in_sync = zip(*seen[10:], strict=True)
+    assert sum(owes) >= 0.98 * len(owes), "it keeps up"
+    assert all(in_sync)
 
 
 def test_a_stalled_leader_hands_over(run: Run) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -230,6 +231,18 @@ class Streams:
         end.segment = None
         self.world.at(due - self.world.now, lambda: self._arrive(end, []))
 
+    def probe(self, end: End, every_s: float) -> None:
+        """TCP keepalive: a machine that has forgotten the connection answers with a reset. Silence ends none here."""
+        if not end.is_open or end.finished:
+            return
+        peer = end.peer
+        routes = {(end.machine, peer.machine), (peer.machine, end.machine)}
+        is_reached = peer.machine not in self.off and not routes & self.cut
+        if is_reached and not peer.is_open and peer.last_due < self.world.now:
+            self._break(end)
+        else:
+            self.world.at(every_s, lambda: self.probe(end, every_s))
+
     def _break(self, end: End) -> None:
         """``end`` learns that its connection is gone."""
         if end.is_open:
@@ -303,6 +316,7 @@ class Transport(asyncio.Transport):
         self._is_closing = False
         self._is_waking = False
         self._high = _HIGH_BYTES
+        self._keep_idle_s = 7200  # tcp(7)
         self._is_paused = False  # the protocol was told to write no more
         loop.transports[self] = None
 
@@ -407,4 +421,11 @@ class Transport(asyncio.Transport):
         self._streams.finish(self._end)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return default
+        is_tcp = self._end.machine != self._end.peer.machine
+        return self if name == "socket" and is_tcp else default
+
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE):
+            self._keep_idle_s = value
+        elif (level, option) == (socket.SOL_SOCKET, socket.SO_KEEPALIVE) and value:
+            self._streams.probe(self._end, self._keep_idle_s)
