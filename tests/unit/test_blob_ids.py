@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from copy import copy
 
 from sos.blob.ids import BlobIds
 from sos.blob.layout import FAN_OUT, blob_directory
@@ -32,12 +33,21 @@ def test_no_id_is_made_twice_at_one_index() -> None:
     assert {(len(blob), first_index_of(blob)) for blob in made} == {(16, 7)}
 
 
+def test_a_process_that_is_put_back_with_its_memory_makes_other_ids() -> None:
+    """P1: else its next upload would replace, on every member, the blob that followed the snapshot of its machine."""
+    ids = BlobIds(_Drawn(1))
+    ids.of_file(7)
+    put_back = copy(ids)  # the kernel's randomness does not go back
+
+    assert ids.of_file(7) != put_back.of_file(7)
+
+
 def test_a_run_goes_on_after_the_highest_number() -> None:
     ids = BlobIds(_Highest())
 
-    made = {ids.of_file(7) for _ in range(3)}
+    made = {ids.of_file(7) for _ in range(128)}
 
-    assert [(len(blob), first_index_of(blob)) for blob in made] == [(16, 7)] * 3
+    assert [(len(blob), first_index_of(blob)) for blob in made] == [(16, 7)] * 128
 
 
 def test_no_directory_is_crowded() -> None:
