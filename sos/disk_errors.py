@@ -10,8 +10,10 @@ import os
 from contextlib import suppress
 from math import ceil
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Final
 
+from sos.disk import is_no_space
 from sos.disk_sizes import disk_sizes, free_bytes
 from sos.errors import EXIT_DISK, StartRefused
 from sos.settings import Config
@@ -23,11 +25,11 @@ _OPENED: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*",
 
 
 def note_disk_error(config: Config, now_ms: int) -> None:
-    """The node has ended with 74. A full disk or a file of another user ends it so as well, and says nothing against the disk."""
+    """The node has ended with 74. A full disk, a quota or a file of another user ends it so as well, and says nothing against the disk."""
     note = _path(config)
     with suppress(OSError):
         is_shut_out = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
-        if is_shut_out or free_bytes(note.parent) < disk_sizes(config).floor:
+        if is_shut_out or _lacks_room(note.parent, disk_sizes(config).floor):
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)
@@ -52,6 +54,18 @@ def shut_out_of(data: Path, mode: int) -> Path | None:
     """Something that a start opens, and this user may not use in ``mode`` of ``os.access``. Raises: OSError."""
     paths = (path for pattern in _OPENED for path in data.glob(pattern))
     return next((path for path in paths if not os.access(path, mode)), None)
+
+
+def _lacks_room(directory: Path, size_bytes: int) -> bool:
+    """A quota shows only to who asks for the blocks. Raises: OSError."""
+    if free_bytes(directory) < size_bytes:
+        return True
+    try:
+        with TemporaryFile(dir=directory) as file:
+            os.posix_fallocate(file.fileno(), 0, size_bytes)
+    except OSError as error:
+        return is_no_space(error)
+    return False
 
 
 def _path(config: Config) -> Path:

@@ -15,7 +15,7 @@ import pytest
 from sos.cli.commands import serve
 from sos.cli.options import given_flags
 from sos.config import Config, load
-from sos.errors import EXIT_BUG, EXIT_REMOVED
+from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 
 DEPLOY = Path(__file__).parents[2] / "docs" / "deploy"
 _SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"
@@ -45,7 +45,7 @@ def test_the_service_names_settings_and_exit_codes_that_there_are() -> None:
 
     assert set(re.findall(r"SOS_\w+", unit)) == set(environment)
     assert config.node.data == "/var/lib/" + re.findall(r"^StateDirectory=(.+)$", unit, re.M)[0]
-    assert f"\nRestartPreventExitStatus={EXIT_BUG} {EXIT_REMOVED}\n" in unit
+    assert f"\nRestartPreventExitStatus={EXIT_BUG} {EXIT_DAMAGE} {EXIT_REMOVED}\n" in unit
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")

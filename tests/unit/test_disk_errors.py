@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -48,6 +49,17 @@ def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPat
     """With some space the node starts at once."""
     _leave_free(monkeypatch, 0)
     _end_twice_and_start(config)
+
+
+def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`df` does not show it. With a larger one the node starts at once."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    monkeypatch.setattr(os, "posix_fallocate", refuse)
+    _end_twice_and_start(config)
+    assert list(Path(config.node.data, "blobs").iterdir()) == []
 
 
 def test_a_file_of_another_user_is_no_bad_disk(
