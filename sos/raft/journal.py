@@ -8,7 +8,7 @@ index on it supersedes the ones before, so no crash can bring an overwritten ent
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final, overload
 
 from sos.disk import Disk, File
@@ -339,20 +339,25 @@ def open_journal(
     When this returns, everything in it is durable. Raises: JournalDamaged (this node must not vote),
     StartRefused (no space), FatalStop (I/O error).
     """
-    try:
-        vote = VoteFile.load(disk, directory, incarnation=incarnation)
-        progress, progress_file = _open_progress(disk, directory, incarnation)
-        log = load_log(disk, directory, incarnation=incarnation, progress=progress)
-        if vote is None and not log.chain.segments:
-            vote = VoteFile.create(disk, directory, incarnation=incarnation)
-        disk.fsync_directory(directory)  # a name that a crash left unsynced counts from now on
-    except DiskFull as error:
-        raise StartRefused(
-            f"no space for the journal in {directory}", exit_code=EXIT_DISK
-        ) from error
-    except OSError as error:
-        raise stopped(directory, "start", error) from error
-    vote = _checked(directory, vote, log, progress)
+    with ExitStack() as on_failure:
+        try:
+            vote = VoteFile.load(disk, directory, incarnation=incarnation)
+            progress, progress_file = _open_progress(disk, directory, incarnation)
+            on_failure.callback(progress_file.close)
+            log = load_log(disk, directory, incarnation=incarnation, progress=progress)
+            for segment in log.chain.segments:
+                on_failure.callback(segment.file.close)
+            if vote is None and not log.chain.segments:
+                vote = VoteFile.create(disk, directory, incarnation=incarnation)
+            disk.fsync_directory(directory)  # a name that a crash left unsynced counts from now on
+        except DiskFull as error:
+            raise StartRefused(
+                f"no space for the journal in {directory}", exit_code=EXIT_DISK
+            ) from error
+        except OSError as error:
+            raise stopped(directory, "start", error) from error
+        vote = _checked(directory, vote, log, progress)
+        on_failure.pop_all()
     store = SegmentStore(
         disk, directory, incarnation=incarnation, log=log, segment_bytes=segment_bytes
     )

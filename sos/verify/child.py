@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -16,7 +17,7 @@ from typing import Any, Final
 from sos.blob.checking import Expected, State, check_replica
 from sos.blob.format import file_bytes
 from sos.blob.layout import BEGUN, FAN_OUT, QUARANTINE, TEMPORARY, blob_id_of_name, blob_path
-from sos.blob.reading import OpenedFile
+from sos.blob.reading import OpenedFile, Unreadable
 from sos.catalog.audit import audit
 from sos.catalog.environment import (
     DATA_FILE,
@@ -29,7 +30,7 @@ from sos.catalog.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store import check_format, read_boundary
 from sos.catalog.views import View
 from sos.core.snapshots import is_as_installed
-from sos.errors import Corruption, MadeByNewer, Shortage
+from sos.errors import Corruption, MadeByNewer, Unavailable
 from sos.verify.findings import FINDINGS_MAX, Finding
 from sos.verify.readonly import ReadOnlyDisk
 
@@ -41,12 +42,12 @@ class Teller:
     """Writes the lines of one child."""
 
     def __init__(self) -> None:
-        self._counts: dict[str, int] = {}
+        self._counts: Counter[tuple[str, bool]] = Counter()  # by part, and whether they are damage
 
     def finding(self, part: str, where: str, what: str, *, is_damage: bool = True) -> None:
-        """One find; beyond ``FINDINGS_MAX`` of a part they are only counted."""
-        count = self._counts[part] = self._counts.get(part, 0) + 1
-        if count <= FINDINGS_MAX:
+        """One find; beyond ``FINDINGS_MAX`` of a part and a kind they are only counted."""
+        self._counts[part, is_damage] += 1
+        if self._counts[part, is_damage] <= FINDINGS_MAX:
             found = Finding(part=part, where=where, what=what, is_damage=is_damage)
             self._write({"finding": found.plain()})
 
@@ -57,14 +58,15 @@ class Teller:
         self._write({"facts": facts})
 
     def refusal(self, why: str) -> None:
-        """The catalog cannot be verified: not by this release, or not now."""
+        """It cannot be verified: not by this release, not by this user, or not now."""
         self._write({"refusal": why})
 
     def end(self) -> None:
-        for part, count in self._counts.items():
+        for (part, is_damage), count in self._counts.items():
             if count > FINDINGS_MAX:
                 what = f"and {count - FINDINGS_MAX} more"
-                self._write({"finding": Finding(part=part, where="", what=what).plain()})
+                rest = Finding(part=part, where="", what=what, is_damage=is_damage)
+                self._write({"finding": rest.plain()})
         self._write({"end": True})
 
     def _write(self, document: dict[str, Any]) -> None:
@@ -78,16 +80,24 @@ def main() -> None:
     os.nice(5)
     teller = Teller()
     try:
-        if len(sys.argv) > 2:
-            _verify_catalog(directory, NodeId(sys.argv[2]), teller)
-        elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway ever ran
-            verify_blobs_alone(directory, teller)
-    except (MadeByNewer, Shortage) as error:
+        _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, teller)
+    except Unreadable as error:
+        teller.refusal(f"{error}: see who owns it")
+    except (MadeByNewer, Unavailable) as error:
         teller.refusal(str(error))
-    except Corruption as error:
-        teller.finding("catalog", "", str(error))
-        verify_blobs_alone(directory, teller)
     teller.end()
+
+
+def _verify(directory: Path, node: NodeId | None, teller: Teller) -> None:
+    """Raises: MadeByNewer, Unavailable."""
+    if node is not None:
+        try:
+            _verify_catalog(directory, node, teller)
+        except Corruption as error:
+            teller.finding("catalog", "", str(error))
+            verify_blobs_alone(directory, teller)
+    elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway ever ran
+        verify_blobs_alone(directory, teller)
 
 
 def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
@@ -96,6 +106,7 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
     path = generation_directory(directory / "catalog", generation) / DATA_FILE
     if not path.exists():
         raise Corruption(f"{path.relative_to(directory)} is missing")
+    ReadOnlyDisk().open(str(path)).close()  # LMDB then gets its pages from the disk
     with checked_copy(path) as environment:
         rows: int = environment.stat()["entries"]
         transaction = begin(environment)
@@ -129,6 +140,8 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
             continue
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         checked = check_replica(disk, blobs, expected)
+        if checked.state is State.UNREADABLE:
+            raise Unreadable(checked.why)
         if checked.state is not State.SOUND:
             teller.finding("blobs", _below(directory, record.blob), checked.why)
         done += file_bytes(record.size_bytes)

@@ -112,6 +112,7 @@ class _Verification:
         disk = ReadOnlyDisk()
         identity = self._identity(disk)
         if identity is None:
+            self._blobs_alone()
             return self._report
         self._report.node = identity.node
         self._marks(identity)
@@ -136,6 +137,9 @@ class _Verification:
             self._damage(
                 "catalog", "catalog/current", "missing, and the journal beside it is not empty"
             )
+        self._blobs_alone()
+
+    def _blobs_alone(self) -> None:
         if (how := self._run_child()) is not None:
             self._damage("blobs", "blobs", f"reading them ended {how}")
 
@@ -157,9 +161,7 @@ class _Verification:
             raise
         except (StartRefused, FatalStop) as error:
             self._damage("identity", "identity", _short(error))
-            self._note(
-                "identity", "identity", "without it, journal, catalog and blobs were not read"
-            )
+            self._note("identity", "identity", "without it, journal and catalog were not read")
             return None
         if found is None:
             self._note("identity", "identity", "none: this node never started, or was emptied")

@@ -69,10 +69,12 @@ class ReadOnlyDisk(SystemLooks):
         return ReadOnlyFile(None, self._on_read)
 
     def open(self, path: str, *, writable: bool = False) -> ReadOnlyFile:
+        """Its pages leave the cache: they would pass while its sectors rot."""
         if path in self._seeming:
             return ReadOnlyFile(None, self._on_read)
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        return ReadOnlyFile(SystemFile(descriptor, path), self._on_read)
+        file = SystemFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC), path)
+        file.drop_cache()
+        return ReadOnlyFile(file, self._on_read)
 
     def rename(self, old: str, new: str) -> None:
         if old in self._seeming:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import hashlib
 import json
+import mmap
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -20,7 +22,9 @@ from sos.blob.layout import blob_path
 from sos.catalog import keys
 from sos.catalog.model import BlobId
 from sos.verify.directory import verify_directory
-from sos.verify.findings import Progress
+from sos.verify.findings import FINDINGS_MAX, Progress
+from tests.faults.capabilities import needs
+from tests.faults.volumes import Volume
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.stores import (
     BUCKET,
@@ -192,6 +196,7 @@ Damage = Callable[[Path, Stopped], object]
 # What is done, in which part it shows, and a word of the line.
 DAMAGES: dict[str, tuple[Damage, str, str]] = {
     "blob flipped": (lambda d, s: _flip(_blob(d, s), MIB + 7), "blobs", "block 1 fails"),
+    "blob's end flipped": (lambda d, s: _flip(_blob(d, s), -1), "blobs", "footer"),
     "blob cut": (lambda d, s: os.truncate(_blob(d, s), MIB), "blobs", "no footer"),
     "blob gone": (lambda d, s: _blob(d, s).unlink(), "blobs", "missing"),
     "blobs swapped": (_swap, "blobs", "the file holds blob"),
@@ -221,7 +226,7 @@ GROUPS = (
     ("catalog cut",),
     ("pages zeroed",),
     ("catalog gone",),
-    ("identity flipped",),
+    ("identity flipped", "blob's end flipped"),
 )
 assert sorted(name for group in GROUPS for name in group) == sorted(DAMAGES)
 
@@ -246,6 +251,27 @@ def test_damage_is_named(stopped: Stopped, tmp_path: Path, group: tuple[str, ...
     assert _picture(data) == before
 
 
+@needs("power")
+def test_rot_is_found_under_the_page_cache(stopped: Stopped, tmp_path: Path) -> None:
+    """Right after a stop all pages are still in memory, and sound there."""
+    volume = Volume(image=tmp_path / "image", target=tmp_path / "disk", size_bytes=128 * MIB)
+    volume.make()
+    try:
+        data = volume.target / "copy"
+        shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
+        volume.sync()
+        with volume.image.open("r+b") as file, mmap.mmap(file.fileno(), 0) as image:
+            # a body, in its row and in its entry
+            for at in [found.start() for found in re.finditer(b"a long key", image)]:
+                image[at] ^= 1
+
+        report = verify_directory(data)
+
+        assert {f.part for f in report.findings if f.is_damage} == {"catalog", "journal"}
+    finally:
+        volume.unmount()
+
+
 def test_what_is_no_damage_is_a_note(stopped: Stopped, tmp_path: Path) -> None:
     """A copy, an upload that never ended, half written files: named, and the directory is clean."""
     data = tmp_path / "copy"
@@ -262,17 +288,40 @@ def test_what_is_no_damage_is_a_note(stopped: Stopped, tmp_path: Path) -> None:
         assert word in notes
 
 
+def test_many_notes_are_no_damage_and_hide_none(stopped: Stopped, tmp_path: Path) -> None:
+    """Beyond a thousand lines of a part they are only counted."""
+    data = tmp_path / "copy"
+    shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
+    for number in range(FINDINGS_MAX + 1):
+        (data / "blobs" / "00" / f"notes-{number}.txt").touch()
+    assert verify_directory(data).is_clean
+
+    (data / "blobs" / "ff").rename(data / "ff")
+
+    found = [finding.line() for finding in verify_directory(data).findings]
+    assert "damage: blobs: blobs/ff: the directory is missing" in found
+
+
 def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
     """For a lack of rights or of memory a person would have emptied a sound node."""
     short = _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}"))
-    no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
-    (stopped.data / "blobs" / "00").chmod(0)
-    shut_out = _run(stopped.data, prefix=no_root if os.geteuid() == 0 else ())
-    (stopped.data / "blobs" / "00").chmod(0o700)
+    directory = _run_shut_out(stopped.data, stopped.data / "blobs" / "00")
+    file = _run_shut_out(stopped.data, _blob(stopped.data, stopped))
 
-    for done, word in ((short, "memory"), (shut_out, "blobs/00")):
-        assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
+    for done, word in ((short, "memory"), (directory, "blobs/00"), (file, "Permission denied")):
+        assert (done.returncode, done.stderr.count("\n")) == (2, 1)
         assert word in done.stderr
+        assert "damage" not in done.stdout
+
+
+def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
+    no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
+    mode = closed.stat().st_mode
+    closed.chmod(0)
+    try:
+        return _run(data, prefix=no_root if os.geteuid() == 0 else ())
+    finally:
+        closed.chmod(mode)
 
 
 @pytest.mark.parametrize("make", ["missing", "file", "empty"])
