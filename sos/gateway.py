@@ -285,7 +285,9 @@ async def open_gateway(
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
     peers = PeerClient(identity, ids=edges.ids)
     stack.push_async_callback(peers.close)
-    notices = HolderNotices(link, self_id=state.node, members=members, peers=peers, files=files)
+    notices = HolderNotices(
+        link, self_id=state.node, members=members, peers=peers, files=files, metrics=metrics
+    )
     stack.push_async_callback(notices.close)
     blob_reader = BlobReader(
         files, peers, self_id=state.node, members=members.all, on_lost=notices.lost

@@ -66,6 +66,12 @@ groups:
         annotations:
           summary: "{{ $value }} blobs are damaged on all members: their objects answer 500"
           action: "sos scrub names them; docs/operations.md, Damage."
+      - alert: SosReplicasRot
+        expr: sum by (instance) (increase(sos_replicas_lost_total[1d])) > 3
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} finds replicas of its own bad or missing again and again"
+          action: "They are made again, but its disk may be dying: see dmesg and SMART; docs/operations.md, Damage."
       - alert: SosUnreachableBlobs
         expr: max(sos_unreachable_blobs{process="core"}) > 0 and on() min(sos_member_reachable) == 0
         for: 1m

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from sos.blob.peer_client import PeerClient
     from sos.catalog.model import NodeId
     from sos.service.members import MemberAddresses
+    from sos.telemetry import Metrics
 
 ROUTE: Final = "/stored"
 # The report counts only once the command that names the blob is committed: it follows the late answer.
@@ -55,12 +56,17 @@ class HolderNotices:
         members: MemberAddresses,
         peers: PeerClient,
         files: BlobFiles,
+        metrics: Metrics,
     ) -> None:
         self._link = link
         self._self_id = self_id
         self._members = members
         self._peers = peers
         self._files = files
+        self._losses = metrics.counter(
+            "sos_replicas_lost",
+            "Times that a read or the scrub found a replica of this node bad or missing.",
+        )
         self._late: dict[NodeId, list[BlobId]] = {}  # of other members
         self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
         self._is_failing = False
@@ -76,6 +82,7 @@ class HolderNotices:
 
     def lost(self, blob: BlobId) -> None:
         """This node has no good copy of ``blob`` any more."""
+        self._losses.add()
         self._keep(blob, False)
         self._schedule()
 

@@ -34,6 +34,7 @@ from tests.integration.stores import (
     content,
     get,
     make_bucket,
+    metric,
     put_ok,
     wait_in_sync,
 )
@@ -121,6 +122,7 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     assert {name: row["found"] for name, row in rows.items()} == {"n1": 1, "n2": 3, "n3": 1}
     assert all(row["repaired"] == row["found"] for row in rows.values())
     for node in cluster.nodes:
+        assert metric(node, "sos_replicas_lost_total") >= rows[node.name]["found"]
         for key in bodies:
             check_sound(node, blob_of(node, key))
     check_all(cluster, bodies)

@@ -17,6 +17,7 @@ from sos.errors import Unavailable
 from sos.link.protocol import MemberState, NodeState
 from sos.service.holders import ROUTE, HolderNotices
 from sos.service.members import MemberAddresses
+from sos.telemetry import Metrics
 
 SELF, OTHER, GONE = NodeId("n1@0"), NodeId("n2@0"), NodeId("n3@0")
 
@@ -127,6 +128,7 @@ def notices(link: Link, peers: Peers, files: Files | None = None) -> HolderNotic
         members=MemberAddresses(cast("Any", link)),
         peers=cast("Any", peers),
         files=cast("Any", files or Files()),
+        metrics=Metrics(),
     )
 
 
