@@ -53,6 +53,7 @@ NAMES: Final = frozenset(
         "install.journal_half",
         "compact.before_unlink",
         "compact.after_unlink",
+        "compact.catalog.copied",
         "join.before_formed",
         "join.after_formed",
         "member.entry.before",

@@ -18,6 +18,7 @@ from sos.clock import Clock
 from sos.core.disk_watch import DiskWatch
 from sos.core.snapshots import encode_point, installed_at
 from sos.errors import EXIT_DISK, Corruption, FatalStop, Shortage
+from sos.failpoints import hit
 from sos.telemetry import log
 
 _RETRY_S: Final = 60.0  # each attempt holds up deletes and reads
@@ -88,6 +89,7 @@ class Compaction:
             self._failed_at = self._clock.monotonic()
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
+        hit("compact.catalog.copied")
         point = installed_at(store.boundary)
         store.install_snapshot(file, b"" if point is None else encode_point(point))
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)

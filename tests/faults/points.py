@@ -49,6 +49,9 @@ REACHED_BY: Final = {
         "resync.bundle.renamed",
         "resync.bundle.synced",
     },
+    "crash/test_compaction_kill.py": {
+        "compact.catalog.copied",
+    },
     "crash/test_member_kill.py": {
         "member.entry.after",
         "member.entry.before",

@@ -1,0 +1,57 @@
+"""A real node is killed at each failpoint while it writes its catalog anew, on a disk that is nearly full."""
+
+from __future__ import annotations
+
+import signal
+from pathlib import Path
+
+from sos.disk_sizes import free_bytes
+from tests.faults import tmpfs
+from tests.faults.capabilities import needs
+from tests.integration.cluster import READY_S, Cluster, TestNode
+from tests.integration.stores import KIB, MIB, check_all, content, delete_ok, make_bucket, put_ok
+
+pytestmark = needs("tmpfs")
+POINTS = ("compact.catalog.copied", "install.before_swap", "install.after_swap")
+
+
+def _catalog_bytes(node: TestNode) -> int:
+    return sum(path.stat().st_size for path in node.data.glob("catalog/**/*.mdb"))
+
+
+def _leave_free_pages(cluster: Cluster, node: TestNode) -> dict[str, bytes]:
+    """Nearly all of its small objects are deleted, and it is stopped; those that are left."""
+    cluster.start()
+    make_bucket(node)
+    stored = {f"k{n}": content(f"k{n}", 16 * KIB) for n in range(300)}
+    for key, body in stored.items():
+        put_ok(node, key, body)
+    for key in list(stored)[3:]:
+        delete_ok(node, key)
+        del stored[key]
+    assert cluster.stop_node(node) == 0
+    return stored
+
+
+def test_a_compaction_goes_on_after_each_kill(tmp_path: Path) -> None:
+    """P1: each start finds one whole catalog; in the end the old one and all copies have given their room back."""
+    cluster = Cluster(tmp_path, count=1)
+    (node,) = cluster.nodes
+    node.data.mkdir()
+    with tmpfs.small_disk(node.data, 32 * MIB), cluster:
+        stored = _leave_free_pages(cluster, node)
+        before_bytes = _catalog_bytes(node)
+        (node.data / "foreign").write_bytes(bytes(free_bytes(node.data) - 3 * MIB))
+
+        for point in POINTS:
+            node.environment["SOS_FAILPOINTS"] = f"{point}=kill"
+            cluster.start_node(node)
+            assert node.process is not None
+            assert node.process.wait(timeout=READY_S) == 128 + signal.SIGKILL, point
+            node.process = None
+        del node.environment["SOS_FAILPOINTS"]
+        cluster.start()
+
+        check_all(cluster, stored)
+        assert _catalog_bytes(node) < before_bytes / 2
+        put_ok(node, "large", content("large", MIB))
