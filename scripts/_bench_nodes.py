@@ -337,7 +337,7 @@ async def _come_and_go(
         cluster.start_node(new)
         if is_apart:
             _yield_to_others(new)
-        await _member(others[0], "add", f"{new.name}=127.0.0.1:{new.node_port}")
+        await _member(others[0], "add", f"{new.name}=127.0.0.1:{new.node_port}", "--wait", "120")
 
         def is_whole() -> bool:
             row = _row(cluster, new.name)

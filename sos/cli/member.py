@@ -21,13 +21,12 @@ from sos.cli.options import CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch
 from sos.config import Address
-from sos.core.change_words import ABSENT_WORDS
 
 _ASK_S: Final = 0.5
 _ANSWER_S_MAX: Final = 10.0
 _SILENT_S_MAX: Final = 20.0  # a node that restarts answers again within this
 _LEADERLESS_S_MAX: Final = 60.0  # an election takes a second, a node's start a few
-_ABSENT_S_MAX: Final = 180.0  # whoever is waited for does not come
+_WAIT_S: Final = 15  # a node that was started a moment before has connected by then
 _INTERRUPTED: Final = "interrupted: the members are as far as the last step that was shown; the same command goes on from there"
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
@@ -38,6 +37,15 @@ lost_option = click.option(
     default=0,
     metavar="COUNT",
     help="its disk is lost for good: give up at most so many blobs that only it had",
+)
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.IntRange(min=1),
+    default=_WAIT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="how long to wait for a new node that does not run, or cannot be let in as it is",
 )
 
 
@@ -52,6 +60,9 @@ def member() -> None:
 def list_members(admin: Address, as_json: bool) -> None:
     """Show the members, and nodes that wait to become one."""
     body = fetch(admin)
+    if body["cluster_id"] is None:
+        why = "; ".join(body["waiting"]) or "it is starting"
+        fail(f"the node at {admin} takes part in no cluster ({why}): ask another with --admin")
     rows: list[dict[str, Any]] = [*body["members"], *body.get("waiting_nodes", ())]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
@@ -83,11 +94,12 @@ def _state(row: dict[str, Any], leader: str) -> str:
 @member.command()
 @admin_option
 @data_option
+@wait_option
 @click.argument("node", metavar="NAME=HOST:PORT")
-def add(admin: Address, data: str | None, node: str) -> None:
+def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
     """Let a node in that was started with --join, or take back that it leaves."""
     name, address = _named_address(node)
-    _change(admin, data, {"action": "add", "name": name, "address": address})
+    _change(admin, data, {"action": "add", "name": name, "address": address}, wait_s)
 
 
 @member.command()
@@ -104,13 +116,14 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 @admin_option
 @data_option
 @lost_option
+@wait_option
 @click.argument("old", metavar="OLD")
 @click.argument("node", metavar="NEW=HOST:PORT")
-def replace(admin: Address, data: str | None, lost: int, old: str, node: str) -> None:
+def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
     """Add NEW, then remove OLD."""
     new, address = _named_address(node)
     document = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
-    _change(admin, data, document)
+    _change(admin, data, document, wait_s)
 
 
 @member.command()
@@ -130,14 +143,16 @@ def _named_address(text: str) -> tuple[str, str]:
     return name, address
 
 
-def _change(admin: Address, data: str | None, document: dict[str, Any]) -> None:
-    """Ask until it is done. Raises: CommandFailed."""
+def _change(
+    admin: Address, data: str | None, document: dict[str, Any], wait_s: int = _WAIT_S
+) -> None:
+    """Ask until it is done, or has needed a person for ``wait_s``. Raises: CommandFailed."""
     secret = root_secret(data)
     has_worked = False
     console = Console(stderr=True)
     try:
         with LiveLine(console) as line:
-            answered_at = led_at = here_at = time.monotonic()
+            answered_at = led_at = moved_at = time.monotonic()
             while True:
                 answer = _ask(admin, secret, document)
                 now = time.monotonic()
@@ -162,12 +177,12 @@ def _change(admin: Address, data: str | None, document: dict[str, Any]) -> None:
                     fail(answer["reason"])
                 has_worked |= state == "working"
                 text = "no answer; asking again" if answer is None else _text(answer)
-                if ABSENT_WORDS not in text:
-                    here_at = now
-                elif now - here_at > _ABSENT_S_MAX:
+                if answer is None or not answer.get("needs_person"):
+                    moved_at = now
+                elif now - moved_at > wait_s:
                     fail(
-                        f"{text}; given up after {_ABSENT_S_MAX / 60:.0f} minutes: does it run? Its own log says why it ended; "
-                        "the same command goes on from where it is"
+                        f"{text}; given up after {wait_s} s: see that this node runs as it should (its own log tells), "
+                        "then repeat the command, or give it more time with --wait"
                     )
                 line.show(text)
                 time.sleep(_ASK_S)

@@ -115,10 +115,14 @@ class HandOver:
 
 @value()
 class Wait:
-    """Nothing can be done now. ``is_near``: what is waited for comes within moments, so look at every turn."""
+    """Nothing can be done now. ``is_near``: what is waited for comes within moments, so look at every turn.
+
+    ``needs_person``: it does not come by itself.
+    """
 
     reason: str
     is_near: bool = False
+    needs_person: bool = False
 
 
 Step = ProposeList | HandOver | Wait
@@ -226,13 +230,15 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
     taken = next((m.name for m in members.members if m.address == newcomer.address), None)
     if taken is not None:
         return Wait(
-            reason=f"{name} says that its address is {newcomer.address}, which is that of {taken}"
+            reason=f"{name} says that its address is {newcomer.address}, which is that of {taken}",
+            needs_person=True,
         )
     nowhere = next((m for m in members.members if parse_address(m.address).host in ANY_HOSTS), None)
     if nowhere is not None:
         return Wait(
             reason=f"{nowhere.name} tells {nowhere.address}, which nobody else can dial: start it again with "
-            "--listen HOST:PORT, as the others reach it"
+            "--listen HOST:PORT, as the others reach it",
+            needs_person=True,
         )
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
@@ -267,13 +273,16 @@ def _unreached(newcomer: Newcomer, why: str) -> Wait:
     asked = f"{newcomer.name} is admitted once it answers at its blob port, {newcomer.blob_address}"
     if not why:
         return Wait(reason=asked, is_near=True)
-    return Wait(reason=f"{asked}: open that port, or correct its --listen ({why})")
+    return Wait(
+        reason=f"{asked}: open that port, or correct its --listen ({why})", needs_person=True
+    )
 
 
 def _too_old(newcomer: Newcomer) -> Wait:
     return Wait(
         reason=f"{newcomer.name} runs sos {newcomer.version}, which cannot apply what this cluster has stored: start "
-        "it with the version of the other nodes"
+        "it with the version of the other nodes",
+        needs_person=True,
     )
 
 

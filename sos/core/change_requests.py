@@ -88,6 +88,7 @@ class ChangeRequests:
             "step": answer.step,
             "progress": dict(answer.progress),
             "eta_s": answer.eta_s,
+            "needs_person": answer.needs_person,
         }
 
     def end(self) -> None:
@@ -218,7 +219,7 @@ def _check_request(fields: Sequence[Any]) -> tuple[int, Change]:
 def _encode_answer(number: int, answer: ChangeAnswer) -> bytes:
     eta_ms = -1 if answer.eta_s is None else round(answer.eta_s * 1000)
     fields = [number, answer.state.value, answer.reason, answer.step, dict(answer.progress), eta_ms]
-    return pack([int(AppKind.MEMBER_ANSWER), *fields])
+    return pack([int(AppKind.MEMBER_ANSWER), *fields, answer.needs_person])
 
 
 def _check_answer(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
@@ -226,6 +227,7 @@ def _check_answer(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
     kinds = (int, str, str, str, dict, int)
     known = known_fields(fields, kinds, "an answer to a member change")
     number, state, reason, step, progress, eta_ms = known
+    added = fields[len(known) :]  # older releases send none
     if not all(type(key) is str and type(count) is int for key, count in progress.items()):
         raise AppRefused("progress is counts by name")
     if state not in {one.value for one in ChangeState} or len(reason + step) > _TEXT_CHARS_MAX:
@@ -236,4 +238,5 @@ def _check_answer(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
         step=step,
         progress=progress,
         eta_s=None if eta_ms < 0 else eta_ms / 1000,
+        needs_person=bool(added) and added[0] is True,
     )

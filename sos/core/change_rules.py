@@ -20,7 +20,7 @@ from sos.core.admission import (
     comes_back,
     let_in,
 )
-from sos.core.change_words import ABSENT_WORDS, Action, Change, ChangeAnswer, ChangeState
+from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
 from sos.core.places import moved
 from sos.raft.members import Member, MemberList
 
@@ -75,6 +75,8 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
     if isinstance(step, ProposeList):
         return _working(f"{name} becomes a member", step)
     assert isinstance(step, Wait)
+    if step.needs_person:
+        return _stuck(step.reason, step)
     return _working(step.reason, step, eta_s=situation.eta_s.get(newcomer.node))
 
 
@@ -83,10 +85,10 @@ def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
     where = f"{name} at {address}"
     absent = situation.absent.get(name)
     if absent is None or absent.address != address:
-        return _working(f"waiting for {where} {ABSENT_WORDS}")
+        return _stuck(f"waiting for {where} to connect")
     if absent.is_hopeless:
         return _refused(f"{where}: {absent.why}")
-    return _working(f"waiting for {where} {ABSENT_WORDS}: {absent.why}")
+    return _stuck(f"waiting for {where} to connect: {absent.why}")
 
 
 def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict:
@@ -106,7 +108,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     if node in situation.in_sync and situation.may_change:
         return _done(f"{name} at {address} is a member and in sync{_lost(node, situation)}")
     if node not in situation.connected:
-        return _working(f"{name} is a member; waiting for it {ABSENT_WORDS}")
+        return _stuck(f"{name} is a member; waiting for it to connect")
     owed = situation.blobs_owed.get(node)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}"
     if owed is None:
@@ -432,6 +434,11 @@ def _working(
         ),
         step=step,
     )
+
+
+def _stuck(step_text: str, step: Wait | None = None) -> Verdict:
+    answer = ChangeAnswer(state=ChangeState.WORKING, step=step_text, needs_person=True)
+    return Verdict(answer=answer, step=step)
 
 
 def _done(reason: str) -> Verdict:

@@ -10,7 +10,6 @@ from typing import Final
 from sos.limits import EPHEMERAL_PORTS
 from sos.settings import ANY_HOSTS, NAME_PATTERN, parse_address
 
-ABSENT_WORDS: Final = "to connect"  # of a step that waits for a node to show up
 _TEXT_CHARS_MAX: Final = 300
 
 
@@ -60,13 +59,17 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeAnswer:
-    """``reason``: a sentence; ``step``: what goes on now; ``progress``: counts of that step."""
+    """``reason``: a sentence; ``step``: what goes on now; ``progress``: counts of that step.
+
+    ``needs_person``: that step ends only when somebody starts a node, or mends what it names.
+    """
 
     state: ChangeState
     reason: str = ""
     step: str = ""
     progress: Mapping[str, int] = field(default_factory=dict)
     eta_s: float | None = None
+    needs_person: bool = False
 
 
 def parse_change(document: object) -> Change:

@@ -88,11 +88,14 @@ class Changes:
         leaving = leaving_of(situation)
         if current is None or current == change:
             return None
-        state = judge(current, situation).answer.state
+        answer = judge(current, situation).answer
+        state = answer.state
         is_marked = leaving is not None and current.name == leaving.name
         if state is ChangeState.DONE or (state is ChangeState.REFUSED and not is_marked):
             return None  # it is over; whoever asked for it was perhaps told so by the node that it removed
         silent_s = now - self._asked_at if self._change is not None else _LAPSE_S
+        if answer.needs_person and not is_marked and silent_s > _LET_GO_S:
+            return None  # its command gave up, and this may be the corrected one
         is_about_it = leaving is not None and change.name == leaving.name
         if is_about_it and change.action is not Action.MOVE and silent_s > _LET_GO_S:
             return None  # a removal goes on by any command that means it, or is taken back

@@ -59,6 +59,10 @@ _ONE_WITHOUT_KEY: Final = (
 _CONFLICTS: Final = frozenset(
     {RefusalCode.NAME_TAKEN, RefusalCode.DUPLICATE_IDENTITY, RefusalCode.SELF}
 )
+# At an address of `--join`. Where nothing answers, a machine may still be starting.
+_NOBODY_TO_JOIN: Final = frozenset(
+    {RefusalCode.NOT_A_NODE, RefusalCode.OTHER_VERSION, RefusalCode.SAME_NAME}
+)
 
 
 class RecordCodec(Protocol):
@@ -439,6 +443,9 @@ class Formation:
 
     def _refuse_conflict(self, links: tuple[LinkStatus, ...]) -> None:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]
+        advice = ""
+        if self._founder.only_joins and all(link.refusal in _NOBODY_TO_JOIN for link in links):
+            conflicts, advice = list(links), "; or correct --join, which names node ports"
         if not conflicts:
             self._conflict_since = None
             return
@@ -447,7 +454,7 @@ class Formation:
             self._conflict_since = now
         elif now - self._conflict_since > PEER_CONFLICT_S_MAX:
             link = conflicts[0]
-            raise StartRefused(f"{link.where}: {link.trouble}")
+            raise StartRefused(f"{link.where}: {link.trouble}{advice}")
 
 
 def _sought_words(claim: Claim) -> str:

@@ -17,7 +17,7 @@ import pytest
 
 from sos.catalog.model import BlobId
 from sos.failpoints import NAMES
-from tests.integration.changing import address_of
+from tests.integration.changing import address_of, member_arguments
 from tests.integration.cluster import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     KIB,
@@ -194,11 +194,9 @@ def test_a_new_node_joins_although_it_died_twice(cluster: Cluster) -> None:
 @contextmanager
 def _adding(asked: TestNode, new: TestNode) -> Iterator[subprocess.Popen[bytes]]:
     """`sos member add`, which goes on until the new one is a member."""
+    arguments = member_arguments(asked, "add", f"{new.name}={address_of(new)}")
     command = subprocess.Popen(
-        [
-            *(sys.executable, "-m", "sos", "member", "add", f"{new.name}={address_of(new)}"),
-            *("--admin", f"127.0.0.1:{asked.admin_port}"),
-        ],
+        [sys.executable, "-m", "sos", *arguments],
         cwd=REPOSITORY,
         env={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
         stdout=subprocess.DEVNULL,

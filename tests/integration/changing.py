@@ -16,7 +16,14 @@ from unittest import mock
 
 from sos.cli.main import main
 from sos.errors import EXIT_REMOVED
-from tests.integration.cluster import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, free_ports
+from tests.integration.cluster import (
+    READY_S,
+    REPOSITORY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    TestNode,
+    free_ports,
+)
 from tests.integration.fork_server import FORK_SERVERS
 from tests.integration.stores import BUCKET, KIB, ROOT, content
 from tests.load.client import Connection, ConnectionLost
@@ -71,7 +78,10 @@ def member(node: TestNode, *arguments: str) -> Said:
 
 
 def member_arguments(node: TestNode, *arguments: str) -> list[str]:
-    return ["member", *arguments, "--admin", f"127.0.0.1:{node.admin_port}"]
+    """A new node has as long to start as everywhere in these tests, unless ``arguments`` say otherwise."""
+    command, *rest = arguments
+    wait = ("--wait", f"{READY_S:.0f}") if command in ("add", "replace") else ()
+    return ["member", command, *wait, *rest, "--admin", f"127.0.0.1:{node.admin_port}"]
 
 
 def start_member(node: TestNode, *arguments: str) -> subprocess.Popen[str]:

@@ -105,7 +105,7 @@ def test_no_secret_is_visible_from_outside(cluster: Cluster) -> None:
 
 
 def test_a_dead_gateway_is_replaced_while_its_port_stays(cluster: Cluster) -> None:
-    """Faults 90: back within a second; the port is never given away; the core lives on."""
+    """Faults 90: it comes back by itself; the port is never given away; the core lives on."""
     node = cluster.nodes[1]
     before = node.children()
     os.kill(before["gateway-0"], signal.SIGKILL)

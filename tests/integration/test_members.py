@@ -98,6 +98,10 @@ def _add_by_hand(cluster: Cluster, first: TestNode) -> None:
     """It waits until somebody says so; a second change meanwhile is refused."""
     third = cluster.new_node("n3", join=cluster.nodes)
     third.origin += ("--membership-admit", "manual")
+    follower = next(node for node in cluster.nodes[:2] if node is not cluster.leader())
+    too_early = member(follower, "add", f"n3={address_of(third)}", "--wait", "1")
+    assert too_early.code == 1
+    assert f"sos: waiting for n3 at {address_of(third)} to connect" in too_early.err
     process = start_member(first, "add", f"n3={address_of(third)}")
     assert process.stderr is not None
     assert "waiting for n3" in process.stderr.readline()

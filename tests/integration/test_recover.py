@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from sos.errors import EXIT_REMOVED, EXIT_USAGE
-from tests.integration.changing import run_sos
+from tests.integration.changing import address_of, member_arguments, run_sos
 from tests.integration.cluster import Cluster, TestNode
 from tests.integration.stores import (
     KIB,
@@ -160,8 +160,8 @@ def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
         assert (code, text.count("\n")) == (0, 1), text
         cluster.start_node(first)
         cluster.wait_ready([first])
-        admin = ("--admin", f"127.0.0.1:{second.admin_port}", "--data", str(second.data))
-        code, text = _sos("member", "add", f"n1=127.0.0.1:{first.node_port}", *admin)
+        arguments = member_arguments(second, "add", f"n1={address_of(first)}")
+        code, text = _sos(*arguments, "--data", str(second.data))
         assert code == 0, text
         for key, body in {**OBJECTS, "after": b"recovered"}.items():
             assert get(first, key).body == body

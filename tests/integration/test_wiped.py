@@ -63,7 +63,7 @@ def _lists(cluster: Cluster) -> list[list[str]]:
 
 
 def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
-    """Scenarios 54, 55, 58; P8, P12, P16: by two list entries it comes back whole; its old self is turned away.
+    """Scenarios 54, 55; P8, P12, P16: by two list entries it comes back whole; its old self is turned away.
 
     Then the case that kills others: committed on A and B, B wiped, A away. B and C elect nobody and serve nothing,
     and when A is back nothing is lost.

@@ -126,6 +126,30 @@ def test_a_replacement_goes_on_when_the_old_one_healed_itself_after_the_new_one_
     assert cluster.listed() == {leader.name, other.name, "n4"}
 
 
+_HEALING_STEPS: Final = {
+    "old one's removal appended": (2, False, False),
+    "new one appended": (3, False, False),
+}
+
+
+@pytest.mark.parametrize("step", _HEALING_STEPS)
+@pytest.mark.parametrize("victim", ["leader", "other", "wiped"])
+def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
+    """Scenario 54; P1, P16: at either of the two entries, without a person."""
+    cluster, (leader, wiped, other) = run.cluster, run.roles()
+    before = wiped.node_id
+    wiped.wipe()
+    wanted = _HEALING_STEPS[step]
+    assert cluster.world.wait_for(lambda: _step(leader) == wanted, 60.0, step_s=0.0002)
+
+    {"leader": leader, "other": other, "wiped": wiped}[victim].kill(power=True)
+
+    run.until(cluster.is_whole)
+    assert cluster.listed() == set(cluster.machines)
+    assert wiped.node_id != before
+    run.check_everywhere()
+
+
 def test_a_leader_feeds_no_learner_before_it_has_committed(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
@@ -291,6 +315,25 @@ def test_a_member_moves(run: Run, is_told_first: bool) -> None:
     assert moving.node_id == before
 
 
+@pytest.mark.parametrize("victim", ["leader", "other"])
+def test_a_move_goes_on_whoever_loses_power(run: Run, victim: str) -> None:
+    """Its entry is appended and not committed; the command is repeated."""
+    cluster, (leader, moving, other) = run.cluster, run.roles()
+    move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
+    cluster.retire(moving)
+    moving.place(cluster.config_at(moving.name, "10.0.9.9"))
+    cluster.world.run_for(3.0)
+    _ask_until(run, move, lambda: _step(leader) == (3, False, False))
+
+    {"leader": leader, "other": other}[victim].kill(power=True)
+
+    cluster.machines[moving.name] = moving
+    _carry_out(run, move)
+    run.until(cluster.is_whole)
+    assert move["address"] in {member.address for member in _raft(other).members.members}
+    run.check_everywhere()
+
+
 @pytest.mark.parametrize("who", ["nothing", "something that is no node of this cluster"])
 def test_a_member_that_runs_is_not_moved_to_where_it_does_not_answer(run: Run, who: str) -> None:
     """A slip of the pen, such as its own blob port: the others would send it no blob any more."""
@@ -316,7 +359,7 @@ def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None
 
     said = cluster.change(_ADD, seconds=10.0)
 
-    assert said["state"] == "working"
+    assert (said["state"], said["needs_person"]) == ("working", True)
     assert f"blob port, {address}: open that port" in said["step"]
     assert "n4" not in cluster.listed()
     cluster.streams.listeners[address] = listener

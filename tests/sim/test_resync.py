@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final, cast
@@ -14,6 +15,8 @@ from sos.blob.layout import FAN_OUT, blob_path
 from sos.blob.peer_client import PeerClient
 from sos.catalog.commands import Command
 from sos.catalog.model import AccessKeyId, NodeId, WriteCondition
+from sos.core.metrics import CoreMetrics
+from sos.core.status import formed_status
 from sos.gateway import UseCases
 from sos.limits import KIB, MIB
 from sos.service.access import ADMISSION, Admission
@@ -59,6 +62,41 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     assert once <= copied <= once + file_bytes(sizes[0])
     run.asked = target
     run.check()
+
+
+def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
+    """At a member that only watches: progress, rate and time left, which fit together."""
+    cluster, (run.asked, watching, target) = run.cluster, run.roles()
+    cluster.retire(target)
+    count, size_bytes = 24, 300 * KIB
+    for number in range(count):
+        run.put(f"missed-{number}", size_bytes)
+    target.sync_range_s = (0.3, 0.3)
+    cluster.machines[target.name] = target
+    assert watching.member is not None
+    assert watching.core is not None
+    member, metrics, scraped = watching.member, CoreMetrics(), list[bytes]()
+    metrics.observe(member)
+
+    def row() -> dict[str, Any]:
+        rows = formed_status(member, is_ready=True, warnings=[])["members"]
+        return next(row for row in rows if row["name"] == target.name)
+
+    async def scrape() -> None:
+        scraped.append(await metrics.scrape(()))
+
+    run.until(lambda: bool(row()["eta_s"]))
+    shown = row()
+    watching.core.loop.create_task(scrape())
+    run.until(lambda: bool(scraped))
+
+    resync = shown["resync"]
+    assert (resync["blobs_total"], resync["bytes_total"]) == (count, count * size_bytes)
+    assert 0 < resync["bytes_done"] < resync["bytes_total"]
+    left_s = (resync["bytes_total"] - resync["bytes_done"]) / resync["bytes_s"]
+    assert shown["eta_s"] == pytest.approx(left_s, abs=0.06)
+    sample = rf'sos_member_eta_seconds{{.*"{target.name}".*}} (\S+)'
+    assert re.findall(sample, scraped[0].decode()) == [str(shown["eta_s"])]
 
 
 def test_small_copies_share_the_syncs_of_their_directories(

@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from sos.admin.client import AdminAnswer, AdminUnreachable
 from sos.cli import member as module
 from sos.cli.member import member
+from sos.core.status import waiting_status
 
 Step = AdminAnswer | BaseException
 
@@ -105,6 +106,41 @@ def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) ->
     lost = run([silent] * 200, "remove", "n3")
     assert (lost.exit_code, lost.stdout) == (1, "")
     assert "no majority answers; given up after 60 s" in lost.stderr
+
+
+@pytest.mark.parametrize(("flags", "code"), [((), 1), (("--wait", "60"), 0)])
+def test_it_does_not_wait_long_for_what_only_a_person_mends(
+    run: Callable[..., Result], flags: tuple[str, ...], code: int
+) -> None:
+    """Bad input: an address at which nobody answers ends the command with the reason, unless more time was given."""
+    absent = _answer("working", step="n4: connection refused", needs_person=True)
+    steps: list[Step] = [*[absent] * 60, _answer("done", reason="n4 is a member")]
+
+    done = run(steps, "add", "n4=10.0.0.4:7000", *flags)
+
+    assert done.exit_code == code
+    assert ("n4: connection refused; given up after 15 s" in done.stderr) is bool(code)
+
+
+def test_a_node_that_restarts_now_and_then_is_waited_for(run: Callable[..., Result]) -> None:
+    """A long copy outlasts many short absences."""
+    absent = _answer("working", step="waiting for n4", needs_person=True)
+    steps: list[Step] = [*[absent] * 20, _answer("working", step="n4 gets the blobs")]
+
+    done = run([*steps * 5, _answer("done")], "replace", "n3", "n4=10.0.0.4:7000")
+
+    assert done.exit_code == 0
+
+
+def test_a_node_without_a_cluster_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty table and exit code 0 would pass for a cluster without members."""
+    status = waiting_status(node="n4@1", waiting=("waiting for n1",), is_damaged=False)
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    done = CliRunner().invoke(member, ["list"])
+
+    assert (done.exit_code, done.stdout) == (1, "")
+    assert "waiting for n1" in done.stderr
 
 
 def test_ctrl_c_says_that_repeating_goes_on(run: Callable[..., Result]) -> None:

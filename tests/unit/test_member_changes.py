@@ -563,13 +563,44 @@ def test_one_change_at_a_time() -> None:
     """A second one is refused with the name of the first; what nobody repeats lapses."""
     clock = _Clock()
     changes = Changes(clock=clock)
-    situation = _situation("n1", "n2", "n3")
+    situation = _situation("n1", "n2", "n3", **_newcomer("n4") | {"match_index": {}})
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
+    clock.now = 14.0
     answer = changes.ask(_remove("n3"), situation)
     assert answer.state is ChangeState.REFUSED
     assert "under way: add n4=10.0.0.4:7000; it lapses 15 s after" in answer.reason
     clock.now = 16.0
     assert changes.ask(_remove("n3"), situation).state is ChangeState.WORKING
+
+
+def test_a_mistyped_address_does_not_hold_up_the_right_one() -> None:
+    """Bad input: once its command has ended; while that runs it is the one change."""
+    clock = _Clock()
+    changes = Changes(clock=clock)
+    situation = _situation("n1", "n2", "n3")
+    assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_person
+    assert changes.ask(_add("n4"), situation).state is ChangeState.REFUSED
+    clock.now = 3.0
+    assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
+
+
+@pytest.mark.parametrize(
+    ("more", "needs_person"),
+    [
+        ({"match_index": {}}, False),
+        ({"unreached": {_node("n4"): ""}}, False),
+        ({"unreached": {_node("n4"): "connection refused"}}, True),
+        ({"level": 99}, True),
+        ({"newcomers": {}}, True),
+    ],
+)
+@pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")], ids=str)
+def test_what_waiting_does_not_mend_is_told_apart(
+    change: Change, more: dict[str, Any], needs_person: bool
+) -> None:
+    """Bad input: a closed blob port, an old release, nobody there. The command ends then; it would wait for ever."""
+    answer = judge(change, _situation("n1", "n2", "n3", **_newcomer("n4") | more)).answer
+    assert (answer.state, answer.needs_person) == (ChangeState.WORKING, needs_person)
 
 
 def test_done_once_is_already_later() -> None:
