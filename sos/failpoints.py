@@ -53,7 +53,7 @@ NAMES: Final = frozenset(
         "install.journal_half",
         "compact.before_unlink",
         "compact.after_unlink",
-        "compact.catalog.copied",
+        "catalog.compact.copied",
         "join.before_formed",
         "join.after_formed",
         "member.entry.before",

@@ -89,7 +89,7 @@ class Compaction:
             self._failed_at = self._clock.monotonic()
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
-        hit("compact.catalog.copied")
+        hit("catalog.compact.copied")
         point = installed_at(store.boundary)
         store.install_snapshot(file, b"" if point is None else encode_point(point))
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)

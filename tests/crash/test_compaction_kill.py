@@ -12,7 +12,7 @@ from tests.integration.cluster import READY_S, Cluster, TestNode
 from tests.integration.stores import KIB, MIB, check_all, content, delete_ok, make_bucket, put_ok
 
 pytestmark = needs("tmpfs")
-POINTS = ("compact.catalog.copied", "install.before_swap", "install.after_swap")
+POINTS = ("catalog.compact.copied", "install.before_swap", "install.after_swap")
 
 
 def _catalog_bytes(node: TestNode) -> int:

@@ -50,7 +50,7 @@ REACHED_BY: Final = {
         "resync.bundle.synced",
     },
     "crash/test_compaction_kill.py": {
-        "compact.catalog.copied",
+        "catalog.compact.copied",
     },
     "crash/test_member_kill.py": {
         "member.entry.after",
