@@ -29,6 +29,8 @@ from sos.checksum import crc64nvme
 from sos.limits import KIB, MIB
 
 Buffer = bytes | bytearray | memoryview
+# Longer than the hello that a core waits for: so one that dialed here by mistake knows that this is no node port.
+_WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
 _STRANGER_BUFFER_BYTES: Final = (
     FRAME_HEAD.size + HEAD_BYTES_MAX
 )  # until the other side proved itself
@@ -114,6 +116,8 @@ class Connection(asyncio.BufferedProtocol):
         try:
             self._cut_frames()
         except WireError as error:
+            if not self._trusted:
+                self.write_frame(Frame.REFUSED, _WRONG_PORT)
             self._fail(error)
             self.close()
 

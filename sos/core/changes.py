@@ -94,7 +94,8 @@ class Changes:
         if state is ChangeState.DONE or (state is ChangeState.REFUSED and not is_marked):
             return None  # it is over; whoever asked for it was perhaps told so by the node that it removed
         silent_s = now - self._asked_at if self._change is not None else _LAPSE_S
-        if answer.needs_person and not is_marked and silent_s > _LET_GO_S:
+        is_stuck = answer.needs_person and not is_marked
+        if is_stuck and silent_s > _LET_GO_S:
             return None  # its command gave up, and this may be the corrected one
         is_about_it = leaving is not None and change.name == leaving.name
         if is_about_it and change.action is not Action.MOVE and silent_s > _LET_GO_S:
@@ -104,5 +105,6 @@ class Changes:
                 f"a change is under way: {current}; `sos member add {leaving.name}={leaving.address}` "
                 "takes it back"
             )
-        lapses = f"; it lapses {_LAPSE_S:.0f} s after its command ended" if leaving is None else ""
+        lapse_s = _LET_GO_S if is_stuck else _LAPSE_S
+        lapses = f"; it lapses {lapse_s:.0f} s after its command ended" if leaving is None else ""
         return f"a change is under way: {current}{lapses}"

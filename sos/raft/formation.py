@@ -445,7 +445,7 @@ class Formation:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]
         advice = ""
         if self._founder.only_joins and all(link.refusal in _NOBODY_TO_JOIN for link in links):
-            conflicts, advice = list(links), "; or correct --join, which names node ports"
+            conflicts, advice = list(links), "; --join takes the node ports of other members"
         if not conflicts:
             self._conflict_since = None
             return

@@ -35,6 +35,8 @@ from sos.values import value
 VERSION: Final = 1  # the highest that this release speaks
 VERSION_LOWEST: Final = 1
 NONCE_BYTES: Final = 32
+# The end of a request's head (RFC 9112 2.1): a web server that is dialed by mistake answers. Silent, it passes for a busy node.
+NONCE_END: Final = b"\r\n\r\n"
 SESSION_BYTES: Final = 8
 
 ANY_NAME: Final = ""  # dialed: whoever answers at an address to join

@@ -46,6 +46,7 @@ from sos.raft.frames import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT
 from sos.raft.handshake import (
     ANY_NAME,
     NONCE_BYTES,
+    NONCE_END,
     SESSION_BYTES,
     Acquaintances,
     Claim,
@@ -514,7 +515,7 @@ class NodeTransport:
         return Connection(
             switchboard,
             key=self._key,
-            nonce=self._ids.random_bytes(NONCE_BYTES),
+            nonce=self._ids.random_bytes(NONCE_BYTES - len(NONCE_END)) + NONCE_END,
             wanted=wanted,
             loop=asyncio.get_running_loop(),
             output_bytes_max=self._settings.output_bytes_max,

@@ -12,6 +12,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -145,6 +146,16 @@ def test_a_second_process_over_one_directory_is_refused(cluster: Cluster, tmp_pa
         told = first.log_path.read_bytes()[len(log_before) :].decode()
         assert "is in use by another process" in told
     assert first.is_ready()
+
+
+def test_a_node_that_is_to_join_at_another_port_ends(cluster: Cluster, tmp_path: Path) -> None:
+    """Bad input: `--join` names the S3, admin and blob ports. It waited for ever, and only its log said for whom."""
+    first = cluster.nodes[0]
+    ports = (first.s3_port, first.admin_port, first.node_port + 1)
+    with Cluster(tmp_path, count=1) as other:
+        new = other.new_node("n4", join=[replace(first, node_port=port) for port in ports])
+
+        assert "--join takes the node ports" in _refusal(other, new)
 
 
 def test_no_process_outlives_its_parent(tmp_path: Path) -> None:

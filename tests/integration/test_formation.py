@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable
-from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -17,7 +16,6 @@ from sos.clock import Clock, ManualClock, SystemClock, SystemIds
 from sos.config import Seed, parse_address
 from sos.disk import SystemDisk
 from sos.errors import FatalStop, StartRefused
-from sos.limits import PEER_CONFLICT_S_MAX
 from sos.raft import formation
 from sos.raft.boots import PeerBoots
 from sos.raft.formation import form
@@ -232,30 +230,6 @@ def test_a_node_that_joins_never_founds(tmp_path: Path) -> None:
         with pytest.raises(StartRefused, match="give one of them"):
             await third.task
         await _stop(third)
-
-    asyncio.run(scenario())
-
-
-def test_a_node_that_is_to_join_what_is_no_node_ends(tmp_path: Path) -> None:
-    """Bad input: `--join` names the S3 port, say. It waited for ever, and only its log said why."""
-
-    async def other_protocol(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer), suppress(ConnectionError):
-            writer.write(b"HTTP/1.1 400 Bad Request\r\n" + b"Server: other\r\n" * 20)
-            await reader.read()
-
-    async def scenario() -> None:
-        other, joiner = _cluster(tmp_path, ("n1", "n2"))
-        clock = ManualClock()
-        joiner.seeds, joiner.join, joiner.clock = (), (f"127.0.0.1:{other.port}",), clock
-        async with await asyncio.start_server(other_protocol, sock=listening_socket(other.port)):
-            await joiner.start()
-            await until(lambda: "does not speak" in " ".join(joiner.waiting), "says why it waits")
-            clock.advance(PEER_CONFLICT_S_MAX + 1)
-            assert joiner.task is not None
-            with pytest.raises(StartRefused, match=r"does not speak .* correct --join"):
-                await asyncio.wait_for(joiner.task, 10)
-            await _stop(joiner)
 
     asyncio.run(scenario())
 

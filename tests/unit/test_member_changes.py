@@ -579,7 +579,7 @@ def test_a_mistyped_address_does_not_hold_up_the_right_one() -> None:
     changes = Changes(clock=clock)
     situation = _situation("n1", "n2", "n3")
     assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_person
-    assert changes.ask(_add("n4"), situation).state is ChangeState.REFUSED
+    assert "it lapses 2 s after" in changes.ask(_add("n4"), situation).reason
     clock.now = 3.0
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
 
