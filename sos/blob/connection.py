@@ -29,7 +29,8 @@ from sos.checksum import crc64nvme
 from sos.limits import KIB, MIB
 
 Buffer = bytes | bytearray | memoryview
-# Longer than the hello that a core waits for: so one that dialed here by mistake knows that this is no node port.
+_CORE_HELLO: Final = b"SOSN"  # how a core begins that dialed here by mistake (sos.raft.handshake)
+# Longer than the hello that it waits for, so it knows that this is no node port. Other strangers hear nothing.
 _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
 _STRANGER_BUFFER_BYTES: Final = (
     FRAME_HEAD.size + HEAD_BYTES_MAX
@@ -116,7 +117,7 @@ class Connection(asyncio.BufferedProtocol):
         try:
             self._cut_frames()
         except WireError as error:
-            if not self._trusted:
+            if not self._trusted and bytes(self._buffer[: len(_CORE_HELLO)]) == _CORE_HELLO:
                 self.write_frame(Frame.REFUSED, _WRONG_PORT)
             self._fail(error)
             self.close()
