@@ -22,7 +22,7 @@ from sos.prove.s3 import Fate, Outcome, Store, parse_endpoint, xml_text
 from sos.prove.words import verdict_on
 from tests.compat.tls import make_certificate
 from tests.prove import troubled
-from tests.prove.memory_store import Handler, MemoryStore, Server
+from tests.prove.memory_store import Handler, MemoryStore, Request, Response, Server
 
 _SECONDS_MAX = 60.0
 _AT_A_TIME = 6
@@ -39,6 +39,7 @@ class Case:
     extras: frozenset[Property] = (
         frozenset()
     )  # some are shown as violated, though S3 promises nothing about them
+    rare_status: int | None = None  # the reason needs such an answer, which few requests get
 
 
 CASES = {
@@ -86,6 +87,7 @@ CASES = {
     "only small bodies": Case(
         trouble=troubled.takes_only_small_bodies, verdict=Verdict.INCONCLUSIVE,
         reason="no upload of two parts could be judged: 413", untold=frozenset({Property.MULTIPART}),
+        rare_status=413,
     ),
     "204 for what is absent": Case(trouble=troubled.deletes_what_is_absent, verdict=Verdict.HELD, reason=""),
     "weak ETags": Case(trouble=troubled.weakens_etags, verdict=Verdict.HELD, reason=""),
@@ -130,8 +132,19 @@ def reports() -> dict[str, Report]:
             is_judged &= bool(judge.joined) or Property.MULTIPART not in judged
             return is_judged and (not case.extras or bool(judge.broken() & case.extras))
 
-        is_enough = has_seen_all if case.verdict is Verdict.HELD else None
-        async with slots, Server(case.trouble(MemoryStore())) as server:
+        def has_met_trouble(judge: Judge) -> bool:
+            return case.rare_status in statuses and all(judge.answers[one] for one in case.untold)
+
+        async def answer(request: Request) -> Response:
+            response = await store(request)
+            statuses.add(response.status)
+            return response
+
+        store, statuses = case.trouble(MemoryStore()), set[int]()
+        is_enough = has_met_trouble if case.rare_status else None
+        if case.verdict is Verdict.HELD:
+            is_enough = has_seen_all
+        async with slots, Server(answer) as server:
             return await _ask(server.url, is_enough=is_enough)
 
     slots = asyncio.Semaphore(_AT_A_TIME)
