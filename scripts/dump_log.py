@@ -106,7 +106,7 @@ def entries(segment: Segment, stop: int) -> Iterator[tuple[int, int, bytes]]:
     while index < stop:
         head = parse_record(data, offset, seed)
         if head is None or head.log_index != index:
-            if any(data[offset:]):
+            if bytes(data[offset:]).strip(b"\0"):
                 raise ValueError(f"{segment.path.name}: nothing parses from offset {offset} on")
             return
         start = offset + RECORD_BYTES

@@ -46,10 +46,12 @@ class ForkServer:
         """As ``sos ARGUMENTS </dev/null >>LOG 2>&1``."""
         return Copy(self._ask("start", arguments, variables, [str(log)] * 2), self)
 
-    def run(self, *arguments: str, timeout_s: float) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, *arguments: str, timeout_s: float, variables: Mapping[str, str] = os.environ
+    ) -> subprocess.CompletedProcess[str]:
         """As ``subprocess.run`` of ``sos ARGUMENTS``, with its output captured. Raises: TimeoutExpired."""
         with tempfile.NamedTemporaryFile("r") as out, tempfile.NamedTemporaryFile("r") as err:
-            copy = Copy(self._ask("start", arguments, dict(os.environ), [out.name, err.name]), self)
+            copy = Copy(self._ask("start", arguments, dict(variables), [out.name, err.name]), self)
             try:
                 code = copy.wait(timeout_s)
             finally:
@@ -126,17 +128,18 @@ def _ends_within(pid: int, seconds: float | None) -> bool:
 
 
 class ForkServers:
-    """One for each name of a node. Copies share the seed of ``hash``, and members must not: it would hide a catalog that
-    depends on the order of a set."""
+    """Two, for names that end odd and even. Copies share the seed of ``hash``, and not all members may: it would hide a
+    catalog that depends on the order of a set."""
 
     def __init__(self) -> None:
         self.are_used = False
-        self._by_name: dict[str, ForkServer] = {}
+        self._by_parity: dict[int, ForkServer] = {}
 
     def of(self, name: str) -> ForkServer:
-        if name not in self._by_name:
-            self._by_name[name] = ForkServer()
-        return self._by_name[name]
+        parity = ord(name[-1]) % 2
+        if parity not in self._by_parity:
+            self._by_parity[parity] = ForkServer()
+        return self._by_parity[parity]
 
     @contextmanager
     def used(self) -> Iterator[None]:
@@ -148,8 +151,8 @@ class ForkServers:
             self.are_used = False
 
     def close(self) -> None:
-        while self._by_name:
-            self._by_name.popitem()[1].close()
+        while self._by_parity:
+            self._by_parity.popitem()[1].close()
 
 
 FORK_SERVERS: Final = ForkServers()

@@ -25,6 +25,7 @@ from sos.verify.directory import verify_directory
 from sos.verify.findings import FINDINGS_MAX, Progress
 from tests.faults.capabilities import needs
 from tests.faults.volumes import Volume
+from tests.integration.changing import run_sos
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.stores import (
     BUCKET,
@@ -51,6 +52,8 @@ class Stopped:
 
 
 def _run(path: Path, *flags: str, prefix: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
+    if not prefix:
+        return run_sos("verify", str(path), *flags)
     return subprocess.run(
         [*prefix, sys.executable, "-m", "sos", "verify", str(path), *flags],
         cwd=REPOSITORY,

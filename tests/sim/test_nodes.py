@@ -1,4 +1,4 @@
-"""Whole nodes under all faults, for a bounded time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
+"""Whole nodes under all faults, for a bounded processor time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ SEEDS_MAX = 100  # the same seeds on a fast machine: new ones are looked for by 
 @pytest.mark.timeout(SECONDS + 240)
 def test_no_promise_is_broken_by_whole_nodes() -> None:
     """P1-P15 P17 P19 P22 (faults.md 1): cores and gateways, S3 use cases, resync and sweep, all faults."""
-    stop = time.monotonic() + SECONDS
+    stop = time.process_time() + SECONDS
     counts: Counter[str] = Counter()
     seed = FIRST
-    while time.monotonic() < stop and seed < FIRST + SEEDS_MAX:
+    while time.process_time() < stop and seed < FIRST + SEEDS_MAX:
         report = run_seed(seed)
         assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
         counts += report.counts

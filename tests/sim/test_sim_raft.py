@@ -1,4 +1,4 @@
-"""Seeds of the simulation, for a bounded time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
+"""Seeds of the simulation, for a bounded processor time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
 
 from __future__ import annotations
 
@@ -49,10 +49,10 @@ def _explain(report: Report) -> str:
 @pytest.mark.parametrize("mode", ["map", "catalog", "members"])
 def test_no_promise_is_broken_under_faults(mode: str) -> None:
     """P1-P4 P8-P12 P15 P17 P22 (faults.md 1): three and five engines, all faults, power loss at the end."""
-    stop = time.monotonic() + SECONDS / 3
+    stop = time.process_time() + SECONDS / 3
     counts: Counter[str] = Counter()
     seed = FIRST
-    while time.monotonic() < stop:
+    while time.process_time() < stop:
         report = run_seed(seed, catalog=mode == "catalog", members=mode == "members")
         assert not report.violations, _explain(report)
         counts += report.counts

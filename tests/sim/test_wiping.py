@@ -19,10 +19,10 @@ SOME_SEEDS = 6
 @pytest.mark.timeout(SECONDS + 120)
 def test_a_lost_disk_costs_nothing() -> None:
     """P1 P8 P9 P12 P16; scenario 54: three and five engines, one disk lost at a time, again and again."""
-    stop = time.monotonic() + SECONDS
+    stop = time.process_time() + SECONDS
     counts: Counter[str] = Counter()
     seed = FIRST
-    while time.monotonic() < stop:
+    while time.process_time() < stop:
         bed = run_wiping_seed(seed, nodes=5 if seed % 4 == 3 else 3)
         violations = bed.checker.violations
         assert not violations, f"run_wiping_seed({seed}): {violations[0]}"

@@ -28,19 +28,12 @@ from sos.errors import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, StartRefused
 from sos.raft.handshake import Refusal, RefusalCode
 from sos.raft.journal_load import damaged
 from tests.integration.cluster import free_ports
+from tests.integration.fork_server import FORK_SERVERS
 
 
 def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
     clean = {k: v for k, v in os.environ.items() if not k.startswith("SOS_")}
-    return subprocess.run(
-        [sys.executable, "-m", "sos", *arguments],
-        env={**clean, **environment},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=30,
-        check=False,
-    )
+    return FORK_SERVERS.of("n1").run(*arguments, timeout_s=30, variables={**clean, **environment})
 
 
 def _assert_one_line(done: subprocess.CompletedProcess[str], *expected: str) -> None:

@@ -8,6 +8,7 @@ import random
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.catalog.answers import Rejection, Result, UploadCreated
@@ -56,6 +57,7 @@ ANSWERS: Final = {
 }
 
 
+@lru_cache(maxsize=256)  # each read makes it again, to compare
 def body_of(number: int, size: int) -> bytes:
     """Bytes that can only come from this op."""
     if size == 0:
