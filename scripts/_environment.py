@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -88,6 +89,15 @@ def _pip(*arguments: str) -> None:
         )
 
 
+def _install_pip() -> None:
+    """The one that the lock file names: that of Debian 12 needs three times as long for the rest."""
+    pin = re.search(r"^pip==.*\n(?: .*\n)+", LOCKS["dev"].read_text(), re.MULTILINE)
+    assert pin is not None
+    lock = VENV / "pip.lock"
+    lock.write_text(pin[0])
+    _pip("install", "--no-compile", "--require-hashes", "-r", str(lock))
+
+
 def ensure_environment(kind: str) -> None:
     """Make ``.venv`` hold exactly what the lock file of ``kind`` ("run" or "dev") names, and SOS itself."""
     if sys.version_info < (3, 11):  # noqa: UP036 - this file is what an older Python meets first
@@ -96,6 +106,7 @@ def ensure_environment(kind: str) -> None:
         return
     _create_venv()
     say(f"installing the packages of {LOCKS[kind].name} (half a minute)")
+    _install_pip()
     # Compiling takes as long as installing, and most of these modules are never loaded.
     _pip("install", "--no-compile", "--require-hashes", "-r", str(LOCKS[kind]))
     say("installing sos")

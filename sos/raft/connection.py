@@ -290,10 +290,10 @@ class Connection(asyncio.BufferedProtocol):
     def _set_up_session(self) -> None:
         keys = self._handshake.session_keys()
         self._receive_key = keys.receive
-        self._writer = FrameWriter(keys.send)
+        self._writer = FrameWriter(keys.send, self._handshake.version)
 
     def _open(self) -> None:
-        self._reader = FrameReader(self._receive_key)
+        self._reader = FrameReader(self._receive_key, self._handshake.version)
         self.stage = Stage.OPEN
         self.was_opened = True
         self.heard_at = self._loop.time()

@@ -4,6 +4,7 @@
 
 The counter starts at 0 and rises by one: a frame that is replayed, lost, swapped or comes from another
 connection ends the connection. The length is checked against the cap before anything is allocated.
+Which MAC it is depends on the ``version`` of the node protocol that the handshake agreed on.
 """
 
 from __future__ import annotations
@@ -11,7 +12,10 @@ from __future__ import annotations
 import hashlib
 import hmac
 import struct
+from collections.abc import Callable
 from typing import Final
+
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from sos.limits import FRAME_BYTES_MAX, KIB, MIB
 
@@ -25,8 +29,7 @@ _NUMBERS: Final = struct.Struct(">QB")
 _MAC_BYTES: Final = 16
 _OVERHEAD_BYTES: Final = _NUMBERS.size + _MAC_BYTES  # of what the length counts
 PAYLOAD_BYTES_MAX: Final = FRAME_BYTES_MAX - _OVERHEAD_BYTES
-# Measured on one x86 core: BLAKE2b takes 0.5 us for a small frame (HMAC-SHA-256: 2 us), HMAC-SHA-256
-# 0.7 ms for 1 MiB (BLAKE2b: 1.5 ms). Both sides choose by size, so nothing is negotiated.
+_NONCE_BYTES: Final = 12
 _LARGE_BYTES: Final = 16 * KIB
 _JOIN_BYTES: Final = 64 * KIB  # beyond this a copy costs more than one more buffer in the write
 
@@ -39,35 +42,43 @@ class FrameError(ValueError):
     """What arrived is not the next frame of this connection: close it, trust nothing that follows."""
 
 
-class _Authenticator:
-    """MACs under one session key; the keyed states are set up once and copied per frame."""
+_Mac = Callable[[bytes, bytes | memoryview], bytes]  # of a frame's header and payload
 
-    __slots__ = ("_large", "_small")
 
-    def __init__(self, key: bytes) -> None:
-        self._small = hashlib.blake2b(key=key, digest_size=_MAC_BYTES)
-        self._large = hmac.new(key, digestmod="sha256")
+def _mac_of_version(key: bytes, version: int) -> _Mac:
+    return _hashed_mac(key) if version == 1 else _polynomial_mac(key)
 
-    def of(self, *parts: bytes | memoryview, size: int) -> bytes:
-        """The MAC over ``parts``, which hold ``size`` bytes together."""
-        if size < _LARGE_BYTES:
-            small = self._small.copy()
-            for part in parts:
-                small.update(part)
-            return small.digest()
-        large = self._large.copy()
-        for part in parts:
-            large.update(part)
-        return large.digest()[:_MAC_BYTES]
+
+def _polynomial_mac(key: bytes) -> _Mac:
+    """The tag of ChaCha20-Poly1305 with the payload as additional data (RFC 8439 2.8; docs/decisions/0104).
+
+    The nonce is the end of the header: its counter never repeats under one key. The tag covers the length by itself.
+    """
+    encrypt = ChaCha20Poly1305(key).encrypt
+    return lambda header, payload: encrypt(header[-_NONCE_BYTES:], b"", payload)
+
+
+def _hashed_mac(key: bytes) -> _Mac:
+    """Of version 1: keyed BLAKE2b for small frames, HMAC-SHA-256 for large ones."""
+    small = hashlib.blake2b(key=key, digest_size=_MAC_BYTES)
+    large = hmac.new(key, digestmod="sha256")
+
+    def mac(header: bytes, payload: bytes | memoryview) -> bytes:
+        state = small.copy() if len(header) + len(payload) < _LARGE_BYTES else large.copy()
+        state.update(header)
+        state.update(payload)
+        return state.digest()[:_MAC_BYTES]
+
+    return mac
 
 
 class FrameWriter:
     """Seals payloads, in order."""
 
-    __slots__ = ("_authenticator", "_counter")
+    __slots__ = ("_counter", "_mac")
 
-    def __init__(self, key: bytes) -> None:
-        self._authenticator = _Authenticator(key)
+    def __init__(self, key: bytes, version: int) -> None:
+        self._mac = _mac_of_version(key, version)
         self._counter = 0
 
     def seal_into(self, parts: list[bytes], channel: int, payload: bytes) -> int:
@@ -77,13 +88,10 @@ class FrameWriter:
         header = _HEADER.pack(size + _OVERHEAD_BYTES, self._counter, channel)
         self._counter += 1
         if size <= _JOIN_BYTES:
-            head = header + payload
-            parts.append(head)
-            parts.append(self._authenticator.of(head, size=len(head)))
+            parts.append(header + payload)
         else:
-            parts.append(header)
-            parts.append(payload)
-            parts.append(self._authenticator.of(header, payload, size=_HEADER.size + size))
+            parts += header, payload
+        parts.append(self._mac(header, payload))
         return _HEADER.size + size + _MAC_BYTES
 
 
@@ -94,10 +102,10 @@ class FrameReader:
     there is no whole one; ``channel`` is that of the last payload.
     """
 
-    __slots__ = ("_authenticator", "_buffer", "_counter", "_end", "_start", "_view", "channel")
+    __slots__ = ("_buffer", "_counter", "_end", "_mac", "_start", "_view", "channel")
 
-    def __init__(self, key: bytes) -> None:
-        self._authenticator = _Authenticator(key)
+    def __init__(self, key: bytes, version: int) -> None:
+        self._mac = _mac_of_version(key, version)
         self._counter = 0
         self._start = 0
         self._end = 0
@@ -138,7 +146,9 @@ class FrameReader:
             return None
         view = self._view
         mac_at = start + whole - _MAC_BYTES
-        expected = self._authenticator.of(view[start:mac_at], size=whole - _MAC_BYTES)
+        payload_at = start + _HEADER.size
+        payload = view[payload_at:mac_at]
+        expected = self._mac(bytes(view[start:payload_at]), payload)
         if not hmac.compare_digest(expected, view[mac_at : mac_at + _MAC_BYTES]):
             raise FrameError("a frame with a wrong MAC")
         counter, self.channel = _NUMBERS.unpack_from(self._buffer, start + _LENGTH.size)
@@ -146,7 +156,7 @@ class FrameReader:
             raise FrameError(f"frame {counter} instead of {self._counter}")
         self._counter = counter + 1
         self._start = start + whole
-        return bytes(view[start + _HEADER.size : mac_at])
+        return bytes(payload)
 
     def shrink(self) -> None:
         """Give back what one large frame needed; called now and then, not per frame."""

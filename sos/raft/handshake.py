@@ -32,7 +32,7 @@ from sos.raft import epochs
 from sos.raft.api import NodeId
 from sos.values import value
 
-VERSION: Final = 1  # the highest that this release speaks
+VERSION: Final = 2  # the highest that this release speaks; it differs from 1 in the MAC of frames
 VERSION_LOWEST: Final = 1
 NONCE_BYTES: Final = 32
 # The end of a request's head (RFC 9112 2.1): a web server that is dialed by mistake answers. Silent, it passes for a busy node.

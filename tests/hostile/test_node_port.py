@@ -26,6 +26,7 @@ from sos.raft.handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
+    VERSION,
     Claim,
     Handshake,
     RefusalCode,
@@ -200,7 +201,7 @@ def _check(frame: bytes) -> None:
 
 
 def _frames(keys: SessionKeys, channel: int, *payloads: bytes) -> bytes:
-    writer, parts = FrameWriter(keys.send), list[bytes]()
+    writer, parts = FrameWriter(keys.send, VERSION), list[bytes]()
     for payload in payloads:
         writer.seal_into(parts, channel, payload)
     return b"".join(parts)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 from dataclasses import replace
 
 import pytest
 
+from sos.limits import FRAME_BYTES_MAX
 from sos.raft.epochs import next_epoch
 from sos.raft.frames import CHANNEL_RAFT, FrameError, FrameReader, FrameWriter
 from sos.raft.handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
+    VERSION,
     Acceptance,
     Acquaintances,
     Claim,
@@ -343,29 +346,31 @@ def _sealed(writer: FrameWriter, payloads: list[bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
-def test_frames_arrive_whole_whatever_the_pieces(step: int) -> None:
+@pytest.mark.parametrize("version", [1, 2])
+def test_frames_arrive_whole_whatever_the_pieces(step: int, version: int) -> None:
     """Frames of every size, also around the choice of MAC and of buffers, come out as they went in."""
     dialer, acceptor = _session()
     sizes = [0, 1, 100, 16 * 1024 - 14, 16 * 1024, 70_000]
     if step > 7:
         sizes += [127 * 1024, 128 * 1024, 129 * 1024, 3 << 20, 5, 300_000, 300_000]
     payloads = [os.urandom(size) for size in sizes]
-    data = _sealed(FrameWriter(dialer.send), payloads)
-    assert _feed(FrameReader(acceptor.receive), data, step) == payloads
+    data = _sealed(FrameWriter(dialer.send, version), payloads)
+    assert _feed(FrameReader(acceptor.receive, version), data, step) == payloads
 
 
 def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
     """P18, faults.md 86: a length of 2 GiB ends the connection, nothing is allocated for it."""
     _, acceptor = _session()
     with pytest.raises(FrameError, match="2147483648"):
-        _feed(FrameReader(acceptor.receive), (2**31).to_bytes(4, "big") + b"x" * 20, 24)
+        _feed(FrameReader(acceptor.receive, VERSION), (2**31).to_bytes(4, "big") + b"x" * 20, 24)
 
 
 @pytest.mark.parametrize("change", ["flip", "repeat", "skip", "swap", "other direction"])
-def test_what_is_not_the_next_frame_ends_the_connection(change: str) -> None:
+@pytest.mark.parametrize("version", [1, 2])
+def test_what_is_not_the_next_frame_ends_the_connection(change: str, version: int) -> None:
     """faults.md 28: changed, repeated, lost, swapped and reflected frames are refused."""
     dialer, acceptor = _session()
-    writer = FrameWriter(dialer.send)
+    writer = FrameWriter(dialer.send, version)
     first, second = _sealed(writer, [b"first"]), _sealed(writer, [b"second"])
     flipped = bytearray(first)
     flipped[14] ^= 1
@@ -374,17 +379,42 @@ def test_what_is_not_the_next_frame_ends_the_connection(change: str) -> None:
         "repeat": first + first,
         "skip": second,
         "swap": second + first,
-        "other direction": _sealed(FrameWriter(acceptor.send), [b"x"]),
+        "other direction": _sealed(FrameWriter(acceptor.send, version), [b"x"]),
     }[change]
     with pytest.raises(FrameError):
-        _feed(FrameReader(acceptor.receive), data, len(data))
+        _feed(FrameReader(acceptor.receive, version), data, len(data))
 
 
 def test_a_large_frame_does_not_keep_its_memory() -> None:
     """P18: memory returns to idle after a large frame."""
     dialer, acceptor = _session()
-    reader = FrameReader(acceptor.receive)
-    _feed(reader, _sealed(FrameWriter(dialer.send), [bytes(4 << 20)]), 1 << 20)
+    reader = FrameReader(acceptor.receive, VERSION)
+    _feed(reader, _sealed(FrameWriter(dialer.send, VERSION), [bytes(4 << 20)]), 1 << 20)
     assert len(reader.space()) > 1 << 20
     reader.shrink()
     assert len(reader.space()) <= 128 * 1024
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
+    """Length, counter and channel, too; a longer frame is completed with zeros."""
+    key = bytes(32)
+    frame = _sealed(FrameWriter(key, version), [b"payload"])
+    for bit in range(8 * len(frame)):
+        flipped = (int.from_bytes(frame) ^ 1 << bit).to_bytes(len(frame))
+        data = flipped.ljust(min(4 + int.from_bytes(flipped[:4]), FRAME_BYTES_MAX + 4), b"\0")
+        with pytest.raises(FrameError):
+            _feed(FrameReader(key, version), data, len(data))
+
+
+def test_frames_of_version_1_are_those_of_the_release_before() -> None:
+    """On both sides of the size at which its MAC changes."""
+    payloads = [b"x" * size for size in (0, 100, 16 * 1024 - 14, 16 * 1024 - 13, 70_000)]
+    data = _sealed(FrameWriter(bytes(range(32)), 1), payloads)
+    assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
+
+
+def test_equal_payloads_never_share_a_nonce() -> None:
+    """RFC 8439 4: two tags under one nonce give its key away."""
+    writer = FrameWriter(bytes(32), 2)
+    assert len({_sealed(writer, [b"same"])[-16:] for _ in range(1000)}) == 1000

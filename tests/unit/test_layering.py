@@ -81,6 +81,7 @@ DOORS: dict[str, frozenset[str]] = {
     "pysyncobj": frozenset({"sos.raft.engine"}),
     "msgpack": frozenset({"sos.packing"}),
     "awscrt": frozenset({"sos.checksum"}),
+    "cryptography": frozenset({"sos.raft.frames"}),
     "lxml": frozenset({"sos.s3.xml"}),
     "prometheus_client": frozenset({"sos.telemetry"}),
     "uvloop": frozenset({"sos.core.__main__", "sos.gateway"}),
@@ -93,7 +94,7 @@ IMPURE = frozenset(
     }
 )
 # Libraries without I/O, clock or state: their one door may be pure.
-PURE_LIBRARIES = frozenset({"msgpack", "awscrt", "lxml"})
+PURE_LIBRARIES = frozenset({"msgpack", "awscrt", "cryptography", "lxml"})
 # What a pure module may know of a clock: that it may be given one.
 CLOCK_PROTOCOLS = frozenset({"Clock", "IdSource"})
 PURE = frozenset(

@@ -456,7 +456,16 @@ def test_a_newcomer_that_is_too_old_is_not_admitted() -> None:
 # --- handshakes -----------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("highest", "lowest", "common"),
-    [(1, 1, 1), (1, 0, 1), (3, 1, 1), (3, 2, None), (9, 0, None), (0, 0, None)],
+    [
+        (1, 1, 1),
+        (1, 0, 1),
+        (2, 1, 2),
+        (3, 1, 2),
+        (3, 2, 2),
+        (4, 3, None),
+        (9, 0, None),
+        (0, 0, None),
+    ],
 )
 def test_the_highest_common_version_of_the_node_protocol(
     highest: int, lowest: int, common: int | None
@@ -473,7 +482,7 @@ def test_the_highest_common_version_of_the_node_protocol(
         acceptor.take_hello(bytes(hello))
     assert refused.value.code is RefusalCode.OTHER_VERSION
     theirs = f"{highest}" if lowest in (0, highest) else f"{lowest} to {highest}"
-    assert f"speaks version {theirs} of the node protocol, this node version 1" in str(
+    assert f"speaks version {theirs} of the node protocol, this node version 1 to 2" in str(
         refused.value
     )
 
