@@ -20,9 +20,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import IO
 
 from _environment import PYTHON, ROOT, install_debian_packages, run_inside, say
@@ -34,8 +32,6 @@ WAITING_LANES = (2, 3, 4)
 # A lane's test nodes take their ports here, so that two lanes never meet.
 LANE_PORTS = ("10000-14500", "14500-19000", "19000-23500", "23500-28000", "28000-32700")
 LIFE_SIGN_S = 30.0
-# Real nodes cost processor time for as long as they run, also while they wait for it (docs/decisions/0103).
-YIELDING_NICE = 7
 # Of a command; far above what a slow machine needs, for each test has its own time-out.
 HUNG_AFTER_S = 900
 # What tests break networks, disks and system calls with, and the Debian packages that have it.
@@ -52,15 +48,13 @@ TOOLS = {
 class Part:
     """One part of the checks: commands that all must succeed.
 
-    Leading ``NAME=value`` words of a command are its environment. ``yields``: it has no real node and no real
-    deadline, so it can take the processor time that the others leave.
+    Leading ``NAME=value`` words of a command are its environment.
     """
 
     name: str
     purpose: str
     commands: tuple[tuple[str, ...], ...]
     mostly_waits: bool = False
-    yields: bool = False
 
 
 def _pytest(*paths: str) -> tuple[str, ...]:
@@ -92,18 +86,16 @@ PARTS = (
         name="type",
         purpose="mypy --strict over the product and its tests",
         commands=((str(PYTHON), "-m", "mypy", "--strict", "sos", "tests"),),
-        yields=True,
     ),
     Part(name="unit", purpose="pure modules by table", commands=_shares("unit")),
     Part(
         name="sim",
         purpose="real code on virtual time: scripted, then drawn seeds: 12 s of processor for whole nodes, 6 s for engines alone",
         commands=tuple(("SOS_SIM_SECONDS=6", *share) for share in _shares("sim")),
-        yields=True,
     ),
-    Part(name="property", purpose="hypothesis", commands=_shares("property"), yields=True),
     Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 9), mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),
+    Part(name="property", purpose="hypothesis", commands=_shares("property")),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),)),
     Part(name="prove", purpose="`sos prove` names five liars", commands=_shares("prove", 3)),
     Part(name="compat", purpose="S3 by independent clients", commands=_shares("compat", 3)),
@@ -141,14 +133,6 @@ class Job:
             stderr=subprocess.STDOUT,
             start_new_session=True,
         )
-        if part.yields:
-            self._yield()
-
-    def _yield(self) -> None:
-        with suppress(OSError):  # it may run at a lower priority already
-            os.setpriority(os.PRIO_PGRP, self._process.pid, YIELDING_NICE)
-        with suppress(OSError):  # where Linux shares the processor by sessions first: sched(7)
-            Path(f"/proc/{self._process.pid}/autogroup").write_text(str(YIELDING_NICE))
 
     @property
     def seconds(self) -> float:

@@ -21,6 +21,7 @@ from sos.errors import OutcomeUnknown, Unavailable
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
 _AGE_S_MAX: Final = 300
+_NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
 _NOT_PROVED: Final = "not signed with the root secret key, or at a time that this node's clock says is over 5 minutes away"
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -161,7 +162,7 @@ class AdminServer:
         except ValueError as error:
             return _json(400, {"error": str(error)})
         if answer is None:
-            raise Unavailable("this node does not belong to a cluster yet")
+            raise Unavailable(_NO_CLUSTER)
         return _json(200, answer)
 
     def _start_scrub(self, request: Request) -> Response:
@@ -229,7 +230,7 @@ class AdminServer:
         """Raises: Unavailable: this node starts, perhaps without its data, and cannot tell yet."""
         secret = self._handler.root_secret_key()
         if secret is None:
-            raise Unavailable("this node does not belong to a cluster yet")
+            raise Unavailable(_NO_CLUSTER)
         stamp = request.headers.get(TIME_HEADER.lower(), "")
         proof = request.headers.get(SIGNATURE_HEADER.lower(), "")
         if not stamp.isascii() or not stamp.isdigit() or len(stamp) > 12:

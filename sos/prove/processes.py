@@ -27,14 +27,15 @@ def free_ports(
     while len(found) < count:
         port = random.randrange(first, last)  # noqa: S311 - no secret
         wanted = {port, port + 1} if pairs else {port}
-        if wanted & taken or not all(_can_bind(p) for p in wanted):
+        if wanted & taken or not all(can_bind(p) for p in wanted):
             continue
         taken |= wanted
         found.append(port)
     return found
 
 
-def _can_bind(port: int) -> bool:
+def can_bind(port: int) -> bool:
+    """Whether this port of loopback is free now."""
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))

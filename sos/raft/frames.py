@@ -50,7 +50,7 @@ def _mac_of_version(key: bytes, version: int) -> _Mac:
 
 
 def _polynomial_mac(key: bytes) -> _Mac:
-    """The tag of ChaCha20-Poly1305 with the payload as additional data (RFC 8439 2.8; docs/decisions/0104).
+    """The tag of ChaCha20-Poly1305 with the payload as additional data (RFC 8439 2.8; docs/decisions/0103).
 
     The nonce is the end of the header: its counter never repeats under one key. The tag covers the length by itself.
     """

@@ -53,6 +53,16 @@ def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -
     return processes.free_ports(count, pairs=pairs, beside=beside, first=first, last=last)
 
 
+def free_demo_ports() -> tuple[int, int]:
+    """The first S3 port and the first admin port of a `sos demo`, which counts up from each for its three nodes."""
+    for _ in range(100):
+        (first,) = free_ports(1)
+        wanted = range(first, first + 6)
+        if wanted[-1] < own_ports()[1] and all(map(processes.can_bind, wanted)):
+            return first, first + 3
+    raise Unreached("no six free ports in a row")
+
+
 def rests_s() -> Iterator[float]:
     """Between two looks at a condition: fifty questions a second take a third of a core from the nodes."""
     rest_s = 0.02

@@ -23,7 +23,7 @@ from tests.integration.cluster import (
     Cluster,
     child_pids,
     command_line,
-    free_ports,
+    free_demo_ports,
     is_alive,
 )
 from tests.integration.stores import until
@@ -122,7 +122,7 @@ class _Demo:
     """A running `sos demo`; its output is read as it comes."""
 
     def __init__(self, *arguments: str) -> None:
-        ports = free_ports(2)
+        ports = free_demo_ports()
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-m", "sos", "demo"),

@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.integration.cluster import REPOSITORY, Cluster, free_ports, is_alive
+from tests.integration.cluster import REPOSITORY, Cluster, free_demo_ports, is_alive
 
 
 def _demo(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -28,7 +28,7 @@ def _demo(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 def test_a_demo_on_a_taken_port_names_its_own_flag_and_leaves_nothing(tmp_path: Path) -> None:
     """A taken port is a clear message; nothing written, not even for the nodes before it."""
-    s3, admin = free_ports(2)
+    s3, admin = free_demo_ports()
     with socket.create_server(("127.0.0.1", admin + 2)):
         done = _demo(
             *("--s3-port", str(s3), "--admin-port", str(admin), "--data", str(tmp_path / "demo"))
@@ -45,7 +45,7 @@ def test_a_demo_keeps_all_its_files_private(tmp_path: Path) -> None:
     """Faults 89: 0600 and 0700, the logs too, also in a directory that everybody may enter."""
     data = tmp_path / "demo"
     data.mkdir(mode=0o755)
-    s3, admin = free_ports(2)
+    s3, admin = free_demo_ports()
     process = subprocess.Popen(
         [
             *(sys.executable, "-m", "sos", "demo", "--nodes", "1", "--data", str(data)),
