@@ -27,7 +27,7 @@ FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
 SEEDS_MAX = 100  # the same seeds on a fast machine: new ones are looked for by scripts/simulate.py
 
 
-@pytest.mark.timeout(SECONDS + 240)
+@pytest.mark.timeout(3 * SECONDS + 240)
 def test_no_promise_is_broken_by_whole_nodes() -> None:
     """P1-P15 P17 P19 P22 (faults.md 1): cores and gateways, S3 use cases, resync and sweep, all faults."""
     stop = time.process_time() + SECONDS

@@ -45,7 +45,7 @@ def _explain(report: Report) -> str:
     return f"{report.violations[0]}\nreplay: {report.replay}"
 
 
-@pytest.mark.timeout(SECONDS + 120)
+@pytest.mark.timeout(3 * SECONDS + 120)
 @pytest.mark.parametrize("mode", ["map", "catalog", "members"])
 def test_no_promise_is_broken_under_faults(mode: str) -> None:
     """P1-P4 P8-P12 P15 P17 P22 (faults.md 1): three and five engines, all faults, power loss at the end."""

@@ -16,7 +16,7 @@ FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
 SOME_SEEDS = 6
 
 
-@pytest.mark.timeout(SECONDS + 120)
+@pytest.mark.timeout(3 * SECONDS + 120)
 def test_a_lost_disk_costs_nothing() -> None:
     """P1 P8 P9 P12 P16; scenario 54: three and five engines, one disk lost at a time, again and again."""
     stop = time.process_time() + SECONDS

@@ -7,6 +7,7 @@ import os
 from dataclasses import replace
 
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from sos.limits import FRAME_BYTES_MAX
 from sos.raft.epochs import next_epoch
@@ -403,7 +404,8 @@ def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
     for bit in range(8 * len(frame)):
         flipped = (int.from_bytes(frame) ^ 1 << bit).to_bytes(len(frame))
         data = flipped.ljust(min(4 + int.from_bytes(flipped[:4]), FRAME_BYTES_MAX + 4), b"\0")
-        with pytest.raises(FrameError):
+        is_of_length = bit >= 8 * (len(frame) - 4)
+        with pytest.raises(FrameError, match=None if is_of_length else "wrong MAC"):
             _feed(FrameReader(key, version), data, len(data))
 
 
@@ -414,7 +416,12 @@ def test_frames_of_version_1_are_those_of_the_release_before() -> None:
     assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
 
 
-def test_equal_payloads_never_share_a_nonce() -> None:
-    """RFC 8439 4: two tags under one nonce give its key away."""
-    writer = FrameWriter(bytes(32), 2)
-    assert len({_sealed(writer, [b"same"])[-16:] for _ in range(1000)}) == 1000
+def test_frames_of_version_2_as_they_travel() -> None:
+    """RFC 8439 2.8, with counter and channel in the nonce: two tags under one nonce would give its key away."""
+    key = bytes(range(32))
+    headers = [bytes.fromhex(f"0000001d {counter:016x} 01") for counter in range(2)]
+    tags = [ChaCha20Poly1305(key).encrypt(header[1:], b"", b"same") for header in headers]
+
+    data = _sealed(FrameWriter(key, 2), [b"same", b"same"])
+
+    assert data == b"".join([headers[0], b"same", tags[0], headers[1], b"same", tags[1]])
