@@ -90,7 +90,7 @@ def _pip(*arguments: str) -> None:
 
 
 def _install_pip() -> None:
-    """The one that the lock file names: that of Debian 12 needs three times as long for the rest."""
+    """The one that the lock file names: that of Debian 12 needs twice as long for the rest."""
     pin = re.search(r"^pip==.*\n(?: .*\n)+", LOCKS["dev"].read_text(), re.MULTILINE)
     assert pin is not None
     lock = VENV / "pip.lock"
