@@ -94,6 +94,9 @@ def test_empty_nodes_follow_whoever_goes_on(tmp_path: Path) -> None:
         for node in empty:
             node.kill()
             shutil.rmtree(node.data)
+        # A leader that has not noticed yet would give them its log; who has entries follows nobody by itself.
+        cluster.wait(lambda: (survivor.status() or {}).get("leader", "") is None, "nobody leads")
+        for node in empty:
             cluster.start_node(node)
         cluster.wait(
             lambda: all((node.status() or {}).get("cluster_id") for node in empty),

@@ -43,7 +43,7 @@ PREVIOUS = Path(__file__).parents[1] / "upgrade" / "previous"
 PREVIOUS_VERSION = "0.1.0"
 NEXT = LEVEL + 1  # of the release after this one
 SIZES = (200, 30 * KIB)  # an inline body, a blob
-PERIOD_S = 0.04
+PERIOD_S = 0.08  # each write is read through three nodes while the load goes on
 
 
 @pytest.fixture(scope="module")
@@ -177,6 +177,7 @@ def _use_both_releases(cluster: Cluster) -> None:
         member_done(new, "move", old.name, f"{host}:{old.node_port}")
 
 
+@pytest.mark.timeout(300)  # six restarts, one after the other
 def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
     """P1, P2: three old nodes become new ones and old again, one by one; a retry hides every interruption."""
     with Cluster(tmp_path) as cluster:
