@@ -93,7 +93,7 @@ PARTS = (
         purpose="real code on virtual time: scripted, then drawn seeds: 12 s of processor for whole nodes, 6 s for engines alone",
         commands=tuple(("SOS_SIM_SECONDS=6", *share) for share in _shares("sim")),
     ),
-    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 9), mostly_waits=True),
+    Part(name="integration", purpose="three real nodes on loopback", commands=_shares("integration", 12), mostly_waits=True),
     Part(name="crash", purpose="every crash state of the durable paths", commands=_shares("crash")),
     Part(name="property", purpose="hypothesis", commands=_shares("property")),
     Part(name="chaos", purpose="faults under load, then the history is judged", commands=(_pytest("tests/chaos"),)),

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from sos.config import Config, from_plain, to_plain
 from sos.lifeline import die_with_parent
+from sos.memory_file import new_memory_file
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +55,7 @@ def prepare(
         "siblings": siblings,
         "parent": os.getpid(),
     }
-    memory = os.memfd_create("sos-inheritance", 0)
+    memory = new_memory_file("sos-inheritance")
     os.write(memory, json.dumps(document).encode())
     return memory, [memory, *descriptors.values(), *([] if siblings is None else [siblings])]
 

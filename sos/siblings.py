@@ -15,6 +15,8 @@ from collections.abc import AsyncGenerator, Collection
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
+from sos.memory_file import new_memory_file
+
 _POLL_S: Final = 0.02
 _FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2): type, whence, start, length, pid
 
@@ -35,7 +37,7 @@ _NUMBERS: Final = len(Word._fields)
 
 def new_memory(gateways: int) -> int:
     """A descriptor for ``Siblings`` of each of so many gateways. Raises: OSError."""
-    descriptor = os.memfd_create("sos-siblings")
+    descriptor = new_memory_file("sos-siblings")
     os.ftruncate(descriptor, gateways * _NUMBERS * struct.calcsize("d"))
     return descriptor
 

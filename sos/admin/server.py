@@ -79,6 +79,10 @@ class Keys(Protocol):
     async def revoke(self, access_key: str) -> bool: ...
 
 
+class _NoCluster(Exception):
+    """This node belongs to none: it is starting, or waits for what only a person can give."""
+
+
 class AdminHandler(Protocol):
     """What the routes ask of the core."""
 
@@ -123,6 +127,8 @@ class AdminServer:
     async def _serve(self, request: Request) -> Response:
         try:
             return await self._route(request)
+        except _NoCluster:
+            return _json(503, {"error": _NO_CLUSTER, "needs_person": True}, ("Retry-After", "1"))
         except Unavailable as error:
             return _json(503, {"error": str(error)}, ("Retry-After", "1"))
         except OutcomeUnknown as error:
@@ -162,7 +168,7 @@ class AdminServer:
         except ValueError as error:
             return _json(400, {"error": str(error)})
         if answer is None:
-            raise Unavailable(_NO_CLUSTER)
+            raise _NoCluster
         return _json(200, answer)
 
     def _start_scrub(self, request: Request) -> Response:
@@ -230,7 +236,7 @@ class AdminServer:
         """Raises: Unavailable: this node starts, perhaps without its data, and cannot tell yet."""
         secret = self._handler.root_secret_key()
         if secret is None:
-            raise Unavailable(_NO_CLUSTER)
+            raise _NoCluster
         stamp = request.headers.get(TIME_HEADER.lower(), "")
         proof = request.headers.get(SIGNATURE_HEADER.lower(), "")
         if not stamp.isascii() or not stamp.isdigit() or len(stamp) > 12:

@@ -27,6 +27,7 @@ _ANSWER_S_MAX: Final = 10.0
 _SILENT_S_MAX: Final = 20.0  # a node that restarts answers again within this
 _LEADERLESS_S_MAX: Final = 60.0  # an election takes a second, a node's start a few
 _WAIT_S: Final = 15  # a node that was started a moment before has connected by then
+_WAITING: Final = ("add", "replace")  # take --wait
 _INTERRUPTED: Final = "interrupted: the members are as far as the last step that was shown; the same command goes on from there"
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
@@ -148,6 +149,7 @@ def _change(
 ) -> None:
     """Ask until it is done, or has needed a person for ``wait_s``. Raises: CommandFailed."""
     secret = root_secret(data)
+    more_time = ", or give it more time with --wait" if document["action"] in _WAITING else ""
     has_worked = False
     console = Console(stderr=True)
     try:
@@ -182,7 +184,7 @@ def _change(
                 elif now - moved_at > wait_s:
                     fail(
                         f"{text}; given up after {wait_s} s: see that this node runs as it should (its own log tells), "
-                        "then repeat the command, or give it more time with --wait"
+                        f"then repeat the command{more_time}"
                     )
                 line.show(text)
                 time.sleep(_ASK_S)
@@ -204,7 +206,13 @@ def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any
     if not isinstance(answer.body, dict):
         fail(f"the node at {admin} answered {answer.status}: {answer.body}")
     if answer.status == 503:
-        return {"state": "unknown", "reason": answer.body.get("error", "")}
+        needs_person = answer.body.get("needs_person", False)
+        state = "waiting" if needs_person else "unknown"
+        return {
+            "state": state,
+            "reason": answer.body.get("error", ""),
+            "needs_person": needs_person,
+        }
     if answer.status != 200:
         fail(str(answer.body.get("error")), 2 if answer.status == 400 else 1)
     return answer.body

@@ -84,7 +84,7 @@ class LocalCluster:
 
     def __init__(self) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="sos-prove-"))
-        pairs = free_ports(NODES, pairs=True)
+        pairs = free_ports(NODES, in_a_row=2)
         others = free_ports(2 * NODES, beside=pairs)
         self.nodes = [
             LocalNode(

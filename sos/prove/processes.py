@@ -16,26 +16,25 @@ PORT_FIRST, PORT_LAST = 10_000, 32_760
 def free_ports(
     count: int,
     *,
-    pairs: bool = False,
+    in_a_row: int = 1,
     beside: Sequence[int] = (),
     first: int = PORT_FIRST,
     last: int = PORT_LAST,
 ) -> list[int]:
-    """Ports of loopback that can be bound now; with ``pairs`` the next one is free too. ``beside``: pairs drawn before."""
+    """Ports of loopback that can be bound now; each is the first of ``in_a_row`` free ones. ``beside``: pairs drawn before."""
     found: list[int] = []
     taken = {port + step for port in beside for step in (0, 1)}
     while len(found) < count:
-        port = random.randrange(first, last)  # noqa: S311 - no secret
-        wanted = {port, port + 1} if pairs else {port}
-        if wanted & taken or not all(can_bind(p) for p in wanted):
+        port = random.randrange(first, last - in_a_row + 1)  # noqa: S311 - no secret
+        wanted = {*range(port, port + in_a_row)}
+        if wanted & taken or not all(_can_bind(p) for p in wanted):
             continue
         taken |= wanted
         found.append(port)
     return found
 
 
-def can_bind(port: int) -> bool:
-    """Whether this port of loopback is free now."""
+def _can_bind(port: int) -> bool:
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))

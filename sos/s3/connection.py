@@ -22,6 +22,7 @@ KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest lon
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
 _PIPELINED_BYTES_MAX: Final = 256 * KIB
+_TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
 
 
 class RequestHandler(Protocol):
@@ -216,7 +217,7 @@ class Connection(asyncio.Protocol):
         """How much the kernel takes before it can send it; 0: as much as it likes, which may be megabytes."""
         raw = None if self._transport is None else self._transport.get_extra_info("socket")
         if raw is not None and not self._lost:
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, bytes_max)
+            raw.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
 
     def abort(self) -> None:
         """Reset the connection: the only honest end of an answer that cannot be completed."""

@@ -45,12 +45,12 @@ class Said(NamedTuple):
     err: str
 
 
-def run_sos(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """A command on a stopped node's directory, as a person runs it."""
-    if FORK_SERVERS.are_used and (directory := Path(arguments[1])).is_dir():
+def run_sos(*arguments: str, prefix: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
+    """A command on a stopped node's directory, as a person runs it; ``prefix``: what its line begins with."""
+    if FORK_SERVERS.are_used and not prefix and (directory := Path(arguments[1])).is_dir():
         return FORK_SERVERS.of(directory.name).run(*arguments, timeout_s=120)
     return subprocess.run(
-        [sys.executable, "-m", "sos", *arguments],
+        [*prefix, sys.executable, "-m", "sos", *arguments],
         capture_output=True,
         text=True,
         cwd=REPOSITORY,
@@ -220,7 +220,7 @@ def move(cluster: Cluster, node: TestNode) -> None:
     asked = next(other for other in cluster.nodes if other is not node)
     old = address_of(node)
     assert cluster.stop_node(node) == 0
-    (node.node_port,) = free_ports(1, pairs=True, beside=[n.node_port for n in cluster.nodes])
+    (node.node_port,) = free_ports(1, in_a_row=2, beside=[n.node_port for n in cluster.nodes])
     assert address_of(node) in member_done(asked, "move", node.name, address_of(node))
     node.origin = ("--join", address_of(asked), "--listen", address_of(node))
     cluster.start_node(node)

@@ -47,20 +47,16 @@ def own_ports() -> tuple[int, int]:
     return int(first), int(last)
 
 
-def free_ports(count: int, *, pairs: bool = False, beside: Sequence[int] = ()) -> list[int]:
-    """Own ports that can be bound now; with ``pairs`` the next one is free too. ``beside``: pairs drawn before."""
+def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:
+    """As ``processes.free_ports``, among the own ones."""
     first, last = own_ports()
-    return processes.free_ports(count, pairs=pairs, beside=beside, first=first, last=last)
+    return processes.free_ports(count, in_a_row=in_a_row, beside=beside, first=first, last=last)
 
 
 def free_demo_ports() -> tuple[int, int]:
     """The first S3 port and the first admin port of a `sos demo`, which counts up from each for its three nodes."""
-    for _ in range(100):
-        (first,) = free_ports(1)
-        wanted = range(first, first + 6)
-        if wanted[-1] < own_ports()[1] and all(map(processes.can_bind, wanted)):
-            return first, first + 3
-    raise Unreached("no six free ports in a row")
+    (first,) = free_ports(1, in_a_row=6)
+    return first, first + 3
 
 
 def rests_s() -> Iterator[float]:
@@ -194,7 +190,7 @@ class Cluster:
         test_mode: bool = True,
     ) -> None:
         self.directory = directory
-        node_ports = free_ports(count, pairs=True)
+        node_ports = free_ports(count, in_a_row=2)
         others = free_ports(2 * count, beside=node_ports)
         self.nodes = [
             TestNode(
@@ -249,7 +245,7 @@ class Cluster:
 
     def new_node(self, name: str, *, join: Sequence[TestNode]) -> TestNode:
         """One more node, which asks ``join`` to be admitted; not started."""
-        (port,) = free_ports(1, pairs=True)
+        (port,) = free_ports(1, in_a_row=2)
         s3_port, admin_port = free_ports(2, beside=[port])
         addresses = ",".join(f"{node.host}:{node.node_port}" for node in join)
         node = TestNode(

@@ -110,7 +110,7 @@ class Cores:
     """``count`` cores of one cluster; ends them all."""
 
     def __init__(self, directory: Path, *, count: int = 3, **test_settings: str) -> None:
-        ports = free_ports(count, pairs=True)
+        ports = free_ports(count, in_a_row=2)
         others = free_ports(2 * count, beside=ports)
         seeds = ",".join(f"n{i + 1}=127.0.0.1:{port}" for i, port in enumerate(ports))
         environment = {

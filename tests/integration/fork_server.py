@@ -5,6 +5,8 @@ The copy runs the real entry with its own arguments, variables and output, and e
 
 from __future__ import annotations
 
+import ctypes
+import errno
 import gc
 import json
 import os
@@ -26,6 +28,8 @@ from sos.cli.main import main
 
 _LOADED: Final = ("sos.cli.commands", "sos.supervisor", "sos.core.__main__", "sos.gateway")
 _MESSAGE_BYTES_MAX: Final = 1 << 18
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+_SYS_PIDFD_OPEN: Final = 434  # the `os` of conda's Python lacks that call
 
 
 class ForkServer:
@@ -115,10 +119,12 @@ class Copy:
 
 
 def _ends_within(pid: int, seconds: float | None) -> bool:
-    try:
-        descriptor = os.pidfd_open(pid)
-    except ProcessLookupError:  # another thread has reaped it
-        return True
+    descriptor = _LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        number = ctypes.get_errno()
+        if number == errno.ESRCH:  # another thread has reaped it
+            return True
+        raise OSError(number, os.strerror(number))
     try:
         poller = select.poll()
         poller.register(descriptor, select.POLLIN)

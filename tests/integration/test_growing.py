@@ -21,7 +21,7 @@ def test_a_cluster_of_one_grows_at_another_address(tmp_path: Path) -> None:
         stored = {"before": content("before", 100 * KIB)}
         put_ok(first, "before", stored["before"])
         assert cluster.stop_node(first) == 0
-        (first.node_port,) = free_ports(1, pairs=True)
+        (first.node_port,) = free_ports(1, in_a_row=2)
         first.origin = ("--listen", address_of(first))
         cluster.start_node(first)
         cluster.wait_ready()
@@ -130,7 +130,7 @@ def test_a_member_started_elsewhere_is_warned_of(tmp_path: Path) -> None:
         cluster.start()
         asked, node = cluster.nodes[0], cluster.nodes[1]
         assert cluster.stop_node(node) == 0
-        (node.node_port,) = free_ports(1, pairs=True, beside=[n.node_port for n in cluster.nodes])
+        (node.node_port,) = free_ports(1, in_a_row=2, beside=[n.node_port for n in cluster.nodes])
         node.origin = ("--join", address_of(asked), "--listen", address_of(node))
         cluster.start_node(node)
         advice = f"`sos member move {node.name} {address_of(node)}`"

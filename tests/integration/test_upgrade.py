@@ -49,6 +49,8 @@ PERIOD_S = 0.08  # each write is read through three nodes while the load goes on
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with the code of the release before."""
+    if not hasattr(os, "memfd_create"):
+        pytest.skip("the release before does not start on a Python without os.memfd_create")
     tag, commit = PREVIOUS.read_text().split()
     git = ["git", "-C", str(REPOSITORY)]
     tree = tmp_path_factory.mktemp("previous")

@@ -9,7 +9,6 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,7 +25,7 @@ from sos.verify.findings import FINDINGS_MAX, Progress
 from tests.faults.capabilities import needs
 from tests.faults.volumes import Volume
 from tests.integration.changing import run_sos
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import Cluster
 from tests.integration.stores import (
     BUCKET,
     KIB,
@@ -52,16 +51,7 @@ class Stopped:
 
 
 def _run(path: Path, *flags: str, prefix: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
-    if not prefix:
-        return run_sos("verify", str(path), *flags)
-    return subprocess.run(
-        [*prefix, sys.executable, "-m", "sos", "verify", str(path), *flags],
-        cwd=REPOSITORY,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return run_sos("verify", str(path), *flags, prefix=prefix)
 
 
 @pytest.fixture(scope="module")

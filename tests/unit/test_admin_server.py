@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
 from typing import cast
 
@@ -31,3 +32,4 @@ def test_a_node_that_does_not_know_the_root_key_yet_is_asked_again(path: str) ->
         answer = asyncio.run(server._serve(request))
     assert answer.status == 503
     assert b"does not belong to a cluster yet" in answer.body
+    assert json.loads(answer.body)["needs_person"]

@@ -135,7 +135,7 @@ def test_an_unusable_directory_is_named(tmp_path: Path) -> None:
     """An unwritable directory (here: a file in its place; root may write everywhere)."""
     blocker = tmp_path / "file"
     blocker.write_text("")
-    s3, admin, listen = (f"127.0.0.1:{port}" for port in free_ports(3, pairs=True))
+    s3, admin, listen = (f"127.0.0.1:{port}" for port in free_ports(3, in_a_row=2))
     ports = ["--s3", s3, "--admin", admin, "--listen", listen]
     done = _sos(["serve", "--data", str(blocker / "x"), "--name", "n1", *ports])
     _assert_one_line(done, "cannot be made")

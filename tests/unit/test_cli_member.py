@@ -122,6 +122,20 @@ def test_it_does_not_wait_long_for_what_only_a_person_mends(
     assert ("n4: connection refused; given up after 15 s" in done.stderr) is bool(code)
 
 
+@pytest.mark.parametrize(("wait_s", "code"), [("5", 1), ("100", 0)])
+def test_wait_also_says_how_long_the_asked_node_may_be_without_a_cluster(
+    run: Callable[..., Result], wait_s: str, code: int
+) -> None:
+    """Bad input: the newcomer was asked instead of a member. It was 60 s, whatever was said."""
+    lone = AdminAnswer(status=503, body={"error": "no cluster", "needs_person": True})
+    steps: list[Step] = [*[lone] * 160, _answer("done", reason="n4 is a member")]
+
+    done = run(steps, "add", "n4=10.0.0.4:7000", "--wait", wait_s)
+
+    assert done.exit_code == code
+    assert ("no cluster; given up after 5 s" in done.stderr) is bool(code)
+
+
 def test_a_node_that_restarts_now_and_then_is_waited_for(run: Callable[..., Result]) -> None:
     """A long copy outlasts many short absences."""
     absent = _answer("working", step="waiting for n4", needs_person=True)

@@ -44,7 +44,7 @@ def test_a_name_may_have_only_an_address_of_ipv6(monkeypatch: pytest.MonkeyPatch
 
 
 def _launcher(data: Path, host: str) -> SystemLauncher:
-    (port,) = free_ports(1, pairs=True)
+    (port,) = free_ports(1, in_a_row=2)
     s3, admin = (f"127.0.0.1:{other}" for other in free_ports(2, beside=[port]))
     flags = {"data": str(data), "name": "n1", "seeds": f"n1={host}:{port},n2=other:7000"}
     environment = {"SOS_CLUSTER_KEY": "k" * 32, "SOS_S3": s3, "SOS_ADMIN": admin}

@@ -1,0 +1,30 @@
+"""Builds of Python other than the one that runs the tests."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from sos.limits import MIB
+from tests.integration.cluster import Cluster
+from tests.integration.stores import content, get_settled, make_bucket, put_ok
+
+# What the builds of conda-forge lack: they are compiled against the headers of an old Linux.
+_SITE = """\
+import os, socket
+for module, name in ((os, "memfd_create"), (os, "pidfd_open"), (socket, "TCP_NOTSENT_LOWAT")):
+    vars(module).pop(name, None)
+"""
+
+
+def test_a_node_serves_on_a_python_that_was_built_for_an_old_linux(tmp_path: Path) -> None:
+    """Its start ended with a traceback, and no long body could have been sent."""
+    (tmp_path / "sitecustomize.py").write_text(_SITE)
+    body = content("long", 20 * MIB)
+    with Cluster(tmp_path, count=1, flags=("--gateways", "2")) as cluster:
+        (node,) = cluster.nodes
+        node.prefix = ("env", f"PYTHONPATH={tmp_path}")
+        cluster.start()
+        make_bucket(node)
+        put_ok(node, "long", body)
+
+        assert get_settled(node, "long").body == body
