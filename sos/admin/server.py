@@ -233,7 +233,7 @@ class AdminServer:
         return _json(200, {"access_key": access_key})
 
     def _is_proved(self, request: Request) -> bool:
-        """Raises: Unavailable: this node starts, perhaps without its data, and cannot tell yet."""
+        """Raises: _NoCluster: this node starts, perhaps without its data, and cannot tell yet."""
         secret = self._handler.root_secret_key()
         if secret is None:
             raise _NoCluster

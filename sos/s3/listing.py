@@ -24,7 +24,7 @@ INT32_MAX: Final = 2**31 - 1
 _TOKEN_VERSION: Final = b"\x01"
 _INSIDE_VERSION: Final = b"\x02"
 _MAC_BYTES: Final = 16
-_TOKEN_CHARS_MAX: Final = 2048  # a 1,024-byte key with its MAC is under 1,400
+_TOKEN: Final = re.compile(r"[\w-]{1,2048}", re.ASCII)  # of a 1,024-byte key: under 1,400
 _INTEGER: Final = re.compile(r"-?\d{1,20}", re.ASCII)
 _UPLOAD_ID: Final = re.compile(r"[0-9a-f]{32}")
 _KEYS_DOMAIN: Final = b"sos list keys\x00"
@@ -150,7 +150,8 @@ def _open(secret: bytes, domain: bytes, token: str) -> bytes:
 
 
 def _decode_token(token: str) -> bytes:
-    if len(token) > _TOKEN_CHARS_MAX or not token.isascii():
+    # The decoder skips other characters, and from Python 3.15 on warns of some in the log.
+    if _TOKEN.fullmatch(token) is None:
         raise _incorrect_token(token)
     try:
         return urlsafe_b64decode(token + "=" * (-len(token) % 4))

@@ -73,8 +73,9 @@ def test_every_node_is_ready_and_shows_the_same_cluster(cluster: Cluster) -> Non
 
 def test_metrics_show_every_process(cluster: Cluster) -> None:
     """Design 4: /metrics in Prometheus' format, gateways included."""
-    with pytest.raises(urllib.error.HTTPError):
+    with pytest.raises(urllib.error.HTTPError) as refused:
         urllib.request.urlopen(cluster.nodes[0].endpoint)  # unsigned: 403, and counted
+    refused.value.close()
     code, text = cluster.nodes[0].admin("/metrics")
     assert code == 200
     assert 'sos_raft_term{process="core"}' in text

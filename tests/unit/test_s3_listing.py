@@ -94,7 +94,8 @@ def test_foreign_tokens() -> None:
     page = page_buckets(buckets, secret=SECRET, prefix="", token="", max_buckets=1)
     assert page.next_token is not None
     changed = token[:5] + ("A" if token[5] != "A" else "B") + token[6:]
-    for text in ("", "x", "é", token[:-1], changed, token + "AAAA", "=" * 9, "A" * 5000):
+    skipped = token[:4] + "!!!!" + token[4:]
+    for text in ("", "x", "é", token[:-1], changed, skipped, token + "AAAA", "=" * 9, "A" * 5000):
         error = refusal(open_token, SECRET, text)
         assert (error.status, error.code) == (400, "InvalidArgument")
         assert error.message == "The continuation token provided is incorrect"
