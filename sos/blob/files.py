@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, closing, suppress
 from heapq import merge
 from itertools import islice
@@ -43,6 +43,7 @@ __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directori
 THREADS: Final = 8  # waits for the disk, not for a core: a few more than cores keep it busy
 BULK_THREADS: Final = 2  # one sync carries the files of others; more cost clients their p99
 _ID_BYTES: Final = 16
+_KEPT_FROM_REPAIRS: Final = 0.75  # of the reserve
 _COMPARISONS_MAX: Final = 16  # one that is forgotten costs another scan
 
 
@@ -408,9 +409,23 @@ class BlobFiles:
         """Whether a new blob is taken: more than the reserve is free."""
         return not self._reserve_bytes or self.free_bytes() > 0
 
-    def _check_space(self) -> None:
+    async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        """Those of which a copy is taken also without ``has_room``, by their sizes in bytes.
+
+        It stands in for a bad one in quarantine, whose room comes back then; until that it may have a quarter of the reserve.
+        """
+        return await self._threads.submit(
+            lambda: [blob for blob, size in sizes.items() if self._is_repairable(blob, size)]
+        )
+
+    def _is_repairable(self, blob_id: BlobId, size_bytes: int) -> bool:
+        if not any(self._bad.of(blob_id)):
+            return False
+        return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
+
+    def _check_space(self, copied: BlobId | None) -> None:
         """Refuse blobs long before the journal and the catalog on the same disk run out of room."""
-        if not self.has_room():
+        if not self.has_room() and not (copied and self._is_repairable(copied, 0)):
             raise DiskFull("disk nearly full: only the reserve is left")
 
     def close(self) -> None:

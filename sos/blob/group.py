@@ -47,7 +47,7 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
     written: list[tuple[BlobId, str, File]] = []
     moved = 0
     try:
-        spool.check_space()
+        spool.check_space(None)
         name = spool.new_name()
         for blob, tail in zip(blobs, [_tail(blob) for blob in blobs], strict=True):
             path = f"{spool.temporary_directory}/{copy_name(name, blob.blob_id)}"

@@ -68,7 +68,7 @@ class Spool:
     temporary_directory: str
     threads: DiskThreads
     new_name: Callable[[], str]
-    check_space: Callable[[], None]  # raises DiskFull
+    check_space: Callable[[BlobId | None], None]  # for a copy of that one; raises DiskFull
     begun: BegunCopies
 
 
@@ -270,7 +270,7 @@ class BlobSink:
 
     def _append(self, pieces: list[Buffer], *, is_whole: bool) -> None:
         spool = self._spool
-        spool.check_space()
+        spool.check_space(self._blob_id if self._is_copy else None)
         if self._file is None:
             self._temporary = self._new_temporary()
             self._file = spool.disk.create(self._temporary)
@@ -348,4 +348,6 @@ def write_error(error: OSError, path: str) -> Exception:
         return error
     if error.errno in SHORTAGE_ERRNOS:
         return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
-    return FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK)
+    return FatalStop(
+        f"write of {error.filename or path} failed: {error.strerror}", exit_code=EXIT_DISK
+    )

@@ -1,7 +1,7 @@
 """A catalog of which no record but small bodies is damaged, written anew without those, for `sos recover` (docs/decisions/0095).
 
-Each such body becomes a blob in files that nobody holds: what names it stays, answers with an integrity error, and is
-listed by the scrub. ``python -m sos.catalog.mending DIR`` writes the generation after the one in use, which stays in use.
+Each such body is taken from the catalog of another member, where one is given and has it sound. Else it becomes a blob in files that nobody holds: what names it stays, answers with an integrity error, and is
+listed by the scrub. ``python -m sos.catalog.mending DIR [FILE...]`` writes the generation after the one in use, which stays in use.
 It prints a ``Mended`` as JSON; as with ``probe``, LMDB may end it by a signal.
 """
 
@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 import sys
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -37,7 +37,7 @@ from sos.catalog.environment import (
 )
 from sos.catalog.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, record_hash, unseal
-from sos.catalog.rules.view import AddBlob, AddOwed
+from sos.catalog.rules.view import AddBlob, AddInline, AddOwed, SetInlineCount
 from sos.catalog.seeking import rows_of
 from sos.catalog.store import check_format
 from sos.catalog.views import View
@@ -49,7 +49,7 @@ _TOLD_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
 
-def mend(directory: Path) -> Mended:
+def mend(directory: Path, others: Sequence[View]) -> Mended:
     """Raises: Corruption, LmdbError, OSError."""
     generation = read_pointer(directory)
     file = generation_directory(directory, generation) / DATA_FILE
@@ -62,9 +62,11 @@ def mend(directory: Path) -> Mended:
             state = view.state()
         adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
-        count = _Mender(transaction, replace(state, record_sum=copied)).give_up_missing()
+        mender = _Mender(transaction, replace(state, record_sum=copied))
+        found = mender.take_missing(others)
+        count = mender.give_up_missing()
         # A body's checksum may be damaged with it; nothing else explains a wrong sum.
-        if not (adds_up or count):
+        if not (adds_up or found or count):
             raise Corruption("records are missing or of another time")
         audit(transaction, _refuse, lambda number: _tell("checking", number))
         transaction.commit()
@@ -102,6 +104,21 @@ def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
 
 
 class _Mender(RowWriter):
+    def take_missing(self, others: Sequence[View]) -> int:
+        """Add the small bodies that are named and not there, as far as ``others`` have them; how many."""
+        if not others:
+            return 0
+        references = Counter((record.blob, record.size_bytes) for _, record in self._bereft())
+        found = 0
+        for (blob, size_bytes), count in references.items():
+            assert blob is not None
+            body = _sound_body(others, blob)
+            if body is not None and len(body) == size_bytes:
+                self.perform(AddInline(blob, body))
+                self.perform(SetInlineCount(blob, count))
+                found += 1
+        return found
+
     def give_up_missing(self) -> int:
         """Make a blob without holders of each small body that is named and not there; how many."""
         references: Counter[tuple[BlobId, int]] = Counter()
@@ -134,6 +151,15 @@ class _Mender(RowWriter):
                     yield row_key, record
 
 
+def _sound_body(catalogs: Sequence[View], blob: BlobId) -> bytes | None:
+    """Of whatever time they are: an id never names other bytes, and the checksum of a row covers it."""
+    for catalog in catalogs:
+        with suppress(Corruption, LmdbError):
+            if (body := catalog.inline_body(blob)) is not None:
+                return body
+    return None
+
+
 def _refuse(where: str, what: str) -> None:
     raise Corruption(f"{where} {what}".strip())
 
@@ -146,7 +172,10 @@ def _tell(doing: str, rows: int) -> None:
 def main() -> int:
     """The exit code of the child; the reason for another one than 0 is on standard output, too."""
     try:
-        mended = mend(Path(sys.argv[1]))
+        directory, *files = map(Path, sys.argv[1:])
+        with ExitStack() as stack:
+            opened = [stack.enter_context(closing(open_copy(file))) for file in files]
+            mended = mend(directory, [stack.enter_context(View(begin(one), 0)) for one in opened])
     except (Corruption, LmdbError, OSError) as error:
         sys.stdout.write(f"{error}\n")
         meaning = meaning_of(error) if isinstance(error, LmdbError) else error

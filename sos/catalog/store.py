@@ -115,6 +115,7 @@ class CatalogStore:
         """
         path = Path(directory)
         generation = read_pointer(path)
+        (generation_directory(path, generation) / DATA_FILE).stat()  # before the others go
         remove_generations(path, lambda other: other != generation)
         for copy in path.glob(f"{INCOMING}/*"):
             copy.unlink(missing_ok=True)

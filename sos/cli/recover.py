@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import click
 
@@ -34,17 +35,38 @@ from sos.raft.epochs import count_of
 @click.option(
     "--never-admitted", default="", metavar="NAME,...", help="nodes that only waited to be members"
 )
+@click.option(
+    "--bodies-from",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, resolve_path=True),
+    metavar="FILE",
+    help="the catalog/*/data.mdb of another stopped member, for small bodies that are damaged here; may be repeated",
+)
 @click.option("--yes", is_flag=True, help="do not ask")
 def recover(
-    directory: str, only: str, epoch: int, force: bool, never_admitted: str, yes: bool
+    directory: str,
+    only: str,
+    epoch: int,
+    force: bool,
+    never_admitted: str,
+    bodies_from: tuple[str, ...],
+    yes: bool,
 ) -> None:
     """Go on with the survivors of a lost majority."""
     names = [name.strip() for name in only.split(",") if name.strip()]
-    strangers = [name.strip() for name in never_admitted.split(",")]
-    disk, clock = OwnersDisk(), SystemClock()
-    survey, plan = recover_directory(
-        disk, directory, names, clock=clock, is_sure=False, begun=epoch, never_admitted=strangers
+    if bodies_from and len(set(names)) > 1:
+        raise click.UsageError("--bodies-from is for a node that goes on alone: name one in --only")
+    run = partial(
+        recover_directory,
+        OwnersDisk(),
+        directory,
+        names,
+        clock=SystemClock(),
+        begun=epoch,
+        never_admitted=[name.strip() for name in never_admitted.split(",")],
+        bodies_from=bodies_from,
     )
+    survey, plan = run(is_sure=False)
     if not plan.is_done:
         if not force:
             _refuse_living(survey, plan)
@@ -52,9 +74,7 @@ def recover(
             click.echo(line)
         if not yes:
             confirm("Begin a new epoch with these members alone?")
-        survey, plan = recover_directory(
-            disk, directory, names, clock=clock, is_sure=True, begun=epoch, never_admitted=strangers
-        )
+        survey, plan = run(is_sure=True)
     for line in next_steps(survey, plan):
         click.echo(line)
 
@@ -113,7 +133,8 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
     if salvage is not None and salvage.bodies_lost:
         losses.append(
             f"LOST: the bytes of {salvage.bodies_lost} small objects or parts. They stay in listings, a GET is an error, and "
-            "`sos scrub` names them. If another member has a sound catalog, recover there instead"
+            "`sos scrub` names them. If another member has a sound catalog, recover there instead; a damaged one may "
+            "still have these: copy its catalog/*/data.mdb here, and name that with --bodies-from"
         )
     if salvage is not None and not salvage.adds_up:
         losses.append(

@@ -37,6 +37,19 @@ class Absent:
 
 
 @value()
+class Look:
+    """The last look at those who stay after a removal (``core.last_look``); by default it is over, and nothing is in the way.
+
+    ``read_mib``, ``eta_s``: while the last member reads its replicas. ``unreadable``: how many of them it could not.
+    """
+
+    is_due: bool = False
+    read_mib: int | None = None
+    eta_s: float | None = None
+    unreadable: int = 0
+
+
+@value()
 class Situation:
     """What a leader knows when it decides about members; ``connected`` holds the leader itself."""
 
@@ -56,7 +69,7 @@ class Situation:
     match_index: Mapping[NodeId, int] = field(default_factory=dict)  # of members and learners
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)  # as they told last
     in_sync: frozenset[NodeId] = frozenset()  # also learners
-    # Compared in full, and owing nothing that was named before the list in force (``core.leaving``).
+    # Compared in full, and owing nothing that was named before the list in force and needs it (``core.leaving``).
     whole: frozenset[NodeId] = frozenset()
     blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)  # of those that were compared
     # Of those who owe nothing else: blobs that no member has a good copy of.
@@ -72,6 +85,7 @@ class Situation:
     level: int = FIRST  # what a newcomer must apply (``sos.levels``)
     disk_low: frozenset[NodeId] = frozenset()  # they take no blob
     disk_full: frozenset[NodeId] = frozenset()  # they take no log entry either
+    look: Look = field(default_factory=Look)
 
     def can_commit(self, members: MemberList) -> bool:
         """Whether a majority of ``members`` is connected and takes entries."""
@@ -117,12 +131,13 @@ class HandOver:
 class Wait:
     """Nothing can be done now. ``is_near``: what is waited for comes within moments, so look at every turn.
 
-    ``needs_person``: it does not come by itself.
+    ``needs_person``: it does not come by itself. ``looks_at``: the last look at these members is to begin.
     """
 
     reason: str
     is_near: bool = False
     needs_person: bool = False
+    looks_at: frozenset[NodeId] = frozenset()
 
 
 Step = ProposeList | HandOver | Wait

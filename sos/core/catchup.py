@@ -2,13 +2,13 @@
 
 Decides only; a resync itself is a job of the leader's gateway 0. The full comparison is the truth, the owed
 list only saves time: a member is compared in full after each (re)connection, whenever it may have lost copies
-without a word to the catalog (its *doubt* rises, or its gateway is away), and once an hour.
+without a word to the catalog (its *doubt* rises, or its gateway is away), before another one leaves, and once an hour.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -149,6 +149,12 @@ class CatchUp:
             care.note_owed(member, now, commit_index)
             if self._is_due(member, care, now):
                 self._start(member, care, now)
+
+    def compare_again(self, nodes: Set[NodeId]) -> None:
+        """The last comparisons of ``nodes`` count no more."""
+        for node in self._care.keys() & nodes:
+            self._care[node].compared_at = None
+            self._care[node].retry_soon(self._clock.monotonic())
 
     def _is_due(self, member: MemberView, care: _Care, now: float) -> bool:
         if care.job_id is not None or now < care.retry_at:

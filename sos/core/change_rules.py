@@ -167,7 +167,7 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
     if _may_hold_more(member, rest, situation):
         text = f"{name} is compared first: it may have blobs that others lack"
         return _working(text, Wait(reason=text))
-    kept = _is_kept(member, lost, situation)
+    kept = _is_kept(member, lost, situation) or _is_looking(member, rest, situation)
     if kept is not None:
         return kept
     marked = situation.members.with_member(replace(member, leaving=True))
@@ -181,6 +181,28 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
         return _working(text, Wait(reason=text), eta_s=max(etas, default=None))
     step = ProposeList(members=marked, why=f"{name} is leaving")
     return _working(f"{name} is marked as leaving", step)
+
+
+def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
+    """Why ``member`` is not marked yet: it can still give what the others lost unnoticed. None: that is known, or it is away."""
+    if member.node not in situation.connected:
+        return None
+    look, staying = situation.look, [NodeId(one.node) for one in rest.members]
+    names = _names(staying)
+    if look.is_due:
+        text = f"the copies of {names} are looked through before {member.name} leaves"
+        return _working(text, Wait(reason=text, looks_at=frozenset(staying)))
+    if look.read_mib is not None:
+        text = (
+            f"{names} reads all its copies before {member.name} leaves: they will be the only ones"
+        )
+        return _working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
+    if look.unreadable:
+        return _refused(
+            f"{names} cannot read {look.unreadable} of its copies, and they would be the only ones: mend what "
+            "`scrub.replica.unreadable` in its log names, then repeat this"
+        )
+    return None
 
 
 def _may_get_more(node: NodeId, situation: Situation) -> bool:
@@ -241,7 +263,7 @@ def _hand_over(leader: Member, rest: MemberList, situation: Situation) -> Verdic
 def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
     """It goes once each blob that was there at its mark lies on a write quorum of the others (protocols.md 3.6).
 
-    Where a majority of the rest holds all of them, each has its quorum; blobs named after the mark count the
+    Where a majority of the rest is ``whole``, each has its quorum; blobs named after the mark count the
     leaving member for nothing. A restart keeps it; without what only it has it goes by the word of a person.
     """
     holding = situation.whole & rest.nodes
@@ -260,8 +282,10 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
     owed = [situation.blobs_owed.get(node) for node in behind]
     names = _names(behind)
     etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
+    hindrances = situation.hindrances(rest)
     return _working(
-        f"{names} {'gets' if len(behind) == 1 else 'get'} what only {member.name} and too few others hold",
+        f"{names} {'gets' if len(behind) == 1 else 'get'} what only {member.name} and too few others hold"
+        + (f", but {hindrances}" if hindrances else ""),
         Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
         {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
         max(etas, default=None),

@@ -70,6 +70,12 @@ class Changes:
         name = change.new if change.action is Action.REPLACE else change.name
         return {} if member_of(situation, name) is not None else {name: change.address}
 
+    @property
+    def leaver(self) -> str | None:
+        """The name of the member whose removal somebody asks for."""
+        change = self._change
+        return change.name if change and change.action in (Action.REMOVE, Action.REPLACE) else None
+
     def reset(self) -> None:
         """This node leads no more: who asked asks the next leader."""
         self._change = None

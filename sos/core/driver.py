@@ -17,7 +17,8 @@ from sos.core.admission import HandOver, ProposeList, Situation, Step, Wait
 from sos.core.catchup import CatchUp, MemberView
 from sos.core.contacts import Contacts
 from sos.core.gossip import Peers
-from sos.core.leaving import holds_all_before
+from sos.core.last_look import LastLook
+from sos.core.leaving import Quorum, holds_all_before
 from sos.core.newcomers import Newcomer
 from sos.core.places import follow, misplaced
 from sos.core.reach import Reach
@@ -31,6 +32,8 @@ from sos.raft.node import RaftNode
 from sos.telemetry import log
 
 _HAND_OVER_S: Final = 3.0  # an attempt holds writes for at most an election
+# Of a member without room: so many of the blobs that it cannot take are looked up, in the core's loop, twice a second.
+_OWED_MAX: Final = 2048
 
 
 class ChangesWanted(Protocol):
@@ -45,6 +48,9 @@ class ChangesWanted(Protocol):
     def expected(self, situation: Situation) -> dict[str, str]:
         """Address by name of a node that is to be added and is not here."""
         ...
+
+    @property
+    def leaver(self) -> str | None: ...
 
     def reset(self) -> None: ...
 
@@ -66,6 +72,7 @@ class MemberDriver:
         views: Callable[[], list[MemberView]],
         risks: Risks,
         reach: Reach,
+        last_look: LastLook,
         away_s_min: float,
         level: Callable[[], int] = lambda: FIRST,
     ) -> None:
@@ -80,6 +87,7 @@ class MemberDriver:
         self._views = views
         self._risks = risks
         self._reach = reach
+        self._last_look = last_look
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
@@ -102,6 +110,7 @@ class MemberDriver:
         self._reach.update({})
         self._reach.watch(())
         self._changes.reset()
+        self._last_look.follow(None)
 
     def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
         """What this leader knows now."""
@@ -113,6 +122,7 @@ class MemberDriver:
         out = {removal.node for removal in removals}
         etas = {view.node: self._catch_up.eta_s(view.node) for view in views}
         beyond = self._risks.beyond
+        self._last_look.follow(self._changes.leaver)
         return Situation(
             leader=self._node,
             members=raft.members,
@@ -152,6 +162,7 @@ class MemberDriver:
             level=self._level(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
+            look=self._last_look.state(),
         )
 
     def _whole(self, members: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:
@@ -163,15 +174,20 @@ class MemberDriver:
         sources = frozenset(
             view.node for view in views if view.is_connected or view.node not in staying
         )
+        compared = [one for one in views if one.node in staying and self._catch_up.is_compared(one)]
+        quorum = Quorum(frozenset(one.node for one in compared), len(staying) // 2 + 1)
         with self._store.view() as catalog:
             index = catalog.member_list().index
             return frozenset(
                 view.node
-                for view in views
-                if view.node in staying
-                and self._catch_up.is_compared(view)
-                and holds_all_before(
-                    catalog, view.node, index, others=sources, if_many=view.owes_only_lost
+                for view in compared
+                if holds_all_before(
+                    catalog,
+                    view.node,
+                    index,
+                    others=sources,
+                    if_many=view.owes_only_lost,
+                    quorum=quorum if view.is_disk_low and view.blobs_owed <= _OWED_MAX else None,
                 )
             )
 
@@ -214,6 +230,8 @@ class MemberDriver:
             self._hand_over(step, situation)
         elif isinstance(step, Wait):
             self._tell(step.reason)
+            if step.looks_at:
+                self._last_look.begin(step.looks_at)
 
     def _hand_over(self, step: HandOver, situation: Situation) -> None:
         """To one after the other, with pauses: writes wait during each attempt, and an heir may be unable to lead."""

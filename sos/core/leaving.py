@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.catalog.keys import first_index_of
 from sos.catalog.model import NodeId
@@ -11,6 +11,13 @@ from sos.catalog.views import View
 _PAGE: Final = 256
 _PAGES_MAX: Final = 32  # this runs in the core's loop: about 0.1 s
 _NEWEST_INDEX: Final = 2**64
+
+
+class Quorum(NamedTuple):
+    """So many of ``nodes`` are enough holders of a blob."""
+
+    nodes: frozenset[NodeId]
+    size: int
 
 
 def owes_only_lost(
@@ -26,14 +33,20 @@ def owes_only_lost(
 
 
 def holds_all_before(
-    view: View, node: NodeId, index: int, *, others: frozenset[NodeId], if_many: bool = False
+    view: View,
+    node: NodeId,
+    index: int,
+    *,
+    others: frozenset[NodeId],
+    if_many: bool = False,
+    quorum: Quorum | None = None,
 ) -> bool:
     """Whether ``node``, which was compared in full, holds every blob that was named before ``index``.
 
     What it owes of later ones does not matter: a write goes on all the time, and each new blob has its quorum of
     members that stay. A blob id tells from which index on it can have been named, so one that is owed and older
     is enough to say no; unless none of ``others`` (who could still give it) has it either: it comes from nobody.
-    ``if_many``: the answer where that holds for more blobs than are looked at.
+    ``if_many``: the answer where that holds for more blobs than are looked at. ``quorum``: nor is it asked for what they hold.
     """
     after = b""
     for _ in range(_PAGES_MAX):
@@ -41,7 +54,9 @@ def holds_all_before(
         for row in page:
             if first_index_of(row.blob) >= index:
                 return True  # in order of blob id: so are all after it
-            if others & frozenset(view.holders(row.blob)):
+            holders = frozenset(view.holders(row.blob))
+            is_safe = quorum is not None and len(quorum.nodes & holders) >= quorum.size
+            if others & holders and not is_safe:
                 return False
         if len(page) < _PAGE:
             return True

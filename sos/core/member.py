@@ -30,6 +30,7 @@ from sos.core.gossip import REPORT_S, Backlog, Peers
 from sos.core.holders import HolderReports
 from sos.core.inbox import Inbox
 from sos.core.jobs import Jobs
+from sos.core.last_look import LastLook
 from sos.core.log_holds import LogHolds
 from sos.core.members import member_states, to_raft_list
 from sos.core.messages import encode_log_end
@@ -98,6 +99,7 @@ class Member:
         self.node = identity.node
         self.data = Path(config.node.data)
         self.store = store
+        self.journal = journal
         self._config = config
         self._clock = clock
         self._transport = transport
@@ -213,6 +215,7 @@ class Member:
             views=lambda: table.member_views(self),
             risks=self.risks,
             reach=Reach(self.jobs.start, clock),
+            last_look=LastLook(self.catch_up, self.scrubs),
             away_s_min=config.test.wiped_away_s,
             level=self._needed_level,
         )

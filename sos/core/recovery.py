@@ -10,7 +10,7 @@ Rules (protocols.md 3.7, which leaves them open):
 
 from __future__ import annotations
 
-from collections.abc import Collection, Set
+from collections.abc import Collection, Sequence, Set
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -105,16 +105,18 @@ def recover(
     is_sure: bool,
     begun: int = 0,
     never_admitted: Collection[str] = (),
+    bodies_from: Sequence[str] = (),
 ) -> tuple[Survey, Plan]:
     """Plan what ``only`` (names, or name@incarnation=HOST:PORT) asks for, and do it if ``is_sure``.
 
     ``begun``: the count of the epoch that another survivor has begun; 0 if none did. ``never_admitted``: names of
-    nodes that only waited. Raises: StartRefused; then nothing was changed.
+    nodes that only waited. ``bodies_from``: as for ``examine``. Raises: StartRefused; then nothing was changed.
     """
     lock = lock_stopped(disk, path)
     try:
         directory, damage = _own_directory(disk, path, clock)
-        survey = _look(disk, path, directory, damage, is_alone=len(set(only)) == 1)
+        is_alone = len(set(only)) == 1
+        survey = _look(disk, path, directory, damage, is_alone=is_alone, bodies_from=bodies_from)
         heard = directory.identity.left_behind
         made = plan(survey, only, begun=max(begun, count_of(heard)))
         epoch = made.survivors.epoch
@@ -242,10 +244,16 @@ def _own_directory(
 
 
 def _look(
-    disk: Disk, path: str, directory: DataDirectory, damage: str | None, *, is_alone: bool = False
+    disk: Disk,
+    path: str,
+    directory: DataDirectory,
+    damage: str | None,
+    *,
+    is_alone: bool = False,
+    bodies_from: Sequence[str] = (),
 ) -> Survey:
-    """What the directory knows; of a damaged one, what is left of it. ``is_alone``: as for ``examine``. Raises: StartRefused."""
-    left = partial(examine, disk, directory, is_alone=is_alone)
+    """What the directory knows; of a damaged one, what is left of it. The keywords: as for ``examine``. Raises: StartRefused."""
+    left = partial(examine, disk, directory, is_alone=is_alone, bodies_from=bodies_from)
     note = quarantine.read_note(disk, path)
     if note is not None and note.is_about(directory.identity):
         return _survey(disk, directory, left(note.why, is_noted=True))

@@ -3,7 +3,7 @@
 The log is all that there is: where the journal is sound and begins with the first entry, the catalog is made again from
 it, and nothing is lost. A sound catalog alone is enough, too, but for what was acknowledged after the last entry in it. The
 rest of a log without what came before is of no use, unless only small bodies are damaged in the catalog and this node
-goes on alone: then those are given up (docs/decisions/0095).
+goes on alone: then those are taken from catalogs of other members, or given up (docs/decisions/0095).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from enum import Enum
@@ -21,6 +22,7 @@ from sos.catalog.answers import Mended
 from sos.catalog.codec import decode_formation, encode_formation
 from sos.catalog.environment import (
     DATA_FILE,
+    POINTER,
     generation_directory,
     read_pointer,
     remove_generations,
@@ -34,7 +36,7 @@ from sos.disk import Disk
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.raft import quarantine
 from sos.raft.engine import NO_OP
-from sos.raft.identity import DataDirectory, Empty, Formed, Identity, any_mark
+from sos.raft.identity import MARK_NAME, DataDirectory, Empty, Formed, Identity, any_mark
 from sos.raft.journal import FileJournal, open_journal
 from sos.raft.snapshot import holds
 from sos.suspicion import CRASH_CODES
@@ -57,7 +59,7 @@ class Salvage:
     """``damage``: what was found. ``applied``: (index, term) of the last entry in the catalog that it goes on with.
 
     ``is_whole``: the catalog alone is damaged. Whatever else was found, entries that this node acknowledged may be gone.
-    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``Mended``.
+    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``Mended``; ``bodies_from``: as it was asked for.
     """
 
     damage: str
@@ -66,6 +68,7 @@ class Salvage:
     is_whole: bool = False
     bodies_lost: int = 0
     adds_up: bool = True
+    bodies_from: tuple[str, ...] = ()
 
 
 def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
@@ -106,23 +109,23 @@ def examine(
     *,
     is_noted: bool = False,
     is_alone: bool = False,
+    bodies_from: Sequence[str] = (),
 ) -> Salvage:
     """What is left. ``is_noted``: the node found something that the checks of its parts may not show. ``is_alone``: no other
-    survivor has a catalog, from which a mended one would differ.
+    survivor has a catalog, from which a mended one would differ. ``bodies_from``: catalog files of other members, for mending.
 
     Raises: StartRefused if that is nothing to go on with.
     """
     if marks := directory.rotten_marks():  # only a person knows whose that part is
-        mark = marks[0]
         raise StartRefused(
-            f"{mark} is damaged. If the directory it lies in was always this node's: "
-            f"`echo {directory.identity.incarnation} > {mark}`; else remove that file; then repeat this",
+            f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file; then repeat this",
             exit_code=EXIT_DAMAGE,
         )
     wiped = directory.wiped_parts()
     if "blobs" in wiped:
         raise StartRefused(
             f"{directory.part('blobs')} is missing or of another incarnation: this node is no survivor"
+            + (_blobs_advice(directory) if is_alone else "")
         )
     troubles = [f"{directory.part(name)} is missing" for name in wiped]
     applied = None if "catalog" in wiped else _applied(directory, troubles)
@@ -139,7 +142,7 @@ def examine(
             if applied is not None and is_attached:
                 return Salvage(damage=damage, use=Use.ALL, applied=applied)
             if applied is None and is_alone and "catalog" not in wiped:
-                mended = _try_mending(directory, damage, troubles)
+                mended = _try_mending(directory, damage, bodies_from, troubles)
                 if mended is not None and holds(journal, *mended.applied):
                     return mended
             troubles.append(f"the journal begins at entry {journal.first_index}")
@@ -148,11 +151,39 @@ def examine(
     if applied is not None:
         return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
-    raise StartRefused(
-        f"{'; '.join(troubles)}: nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave "
-        f"this node out of --only; if there is no other, {last}",
-        exit_code=EXIT_DAMAGE,
+    advice = _catalog_advice(directory) or (
+        "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this node out of --only; "
+        f"if there is no other, {last}"
     )
+    raise StartRefused(f"{'; '.join(troubles)}: {advice}", exit_code=EXIT_DAMAGE)
+
+
+def _mark_advice(directory: DataDirectory, mark: str | Path) -> str:
+    return f"If the directory it lies in was always this node's: `echo {directory.identity.incarnation} > {mark}`"
+
+
+def _blobs_advice(directory: DataDirectory) -> str:
+    """For the last member: its catalog is worth more than nothing, and perhaps only the mark is gone."""
+    blobs = directory.part("blobs")
+    return (
+        f". To go on all the same, with the copies that lie there: `mkdir -p {blobs}; echo {directory.identity.incarnation} > "
+        f"{os.path.join(blobs, MARK_NAME)}` as the node's user; then repeat this. Larger objects without a copy answer with an error"
+    )
+
+
+def _catalog_advice(directory: DataDirectory) -> str | None:
+    """How a person writes again one of the two small files beside a catalog; None if they are there, or no catalog is."""
+    path = Path(directory.part("catalog"))
+    found = [file.parent.name for file in path.glob(f"*/{DATA_FILE}") if file.parent.name.isdigit()]
+    if not found:
+        return None
+    if not (path / MARK_NAME).exists():
+        return f"{path / MARK_NAME} is gone. {_mark_advice(directory, path / MARK_NAME)}; then repeat this"
+    with suppress(Corruption, FileNotFoundError):
+        if str(read_pointer(path)) in found:
+            return None
+    # One of several may be half written, or of an earlier time.
+    return f"`echo {found[0]} > {path / POINTER}`; then repeat this" if len(found) == 1 else None
 
 
 def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock) -> None:
@@ -177,18 +208,22 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         journal.setCurrentTerm(term, None)
         journal.close()
     elif salvage.use is Use.MENDED:
-        _use_mended(disk, directory, salvage.damage, wall_ms)
+        _use_mended(disk, directory, salvage, wall_ms)
 
 
-def _try_mending(directory: DataDirectory, damage: str, troubles: list[str]) -> Salvage | None:
+def _try_mending(
+    directory: DataDirectory, damage: str, bodies_from: Sequence[str], troubles: list[str]
+) -> Salvage | None:
     """What mending would leave; nothing stays of it. Raises: StartRefused."""
     path = Path(directory.part("catalog"))
     try:
         generation = read_pointer(path)
     except (Corruption, FileNotFoundError):
         return None
+    if not (generation_directory(path, generation) / DATA_FILE).exists():
+        return None  # the pointer may have rotted, and the generation after it be the one in use
     try:
-        mended = _mend(path)
+        mended = _mend(path, bodies_from)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
@@ -203,30 +238,33 @@ def _try_mending(directory: DataDirectory, damage: str, troubles: list[str]) -> 
         is_whole=True,
         bodies_lost=mended.bodies_lost,
         adds_up=mended.adds_up,
+        bodies_from=tuple(bodies_from),
     )
 
 
-def _use_mended(disk: Disk, directory: DataDirectory, why: str, wall_ms: int) -> None:
+def _use_mended(disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms: int) -> None:
     """The damaged file goes into quarantine by a second name: at no moment is the directory without a catalog."""
     path = Path(directory.part("catalog"))
     generation = read_pointer(path)
-    _mend(path)
+    _mend(path, salvage.bodies_from)
     try:
         with suppress(FileExistsError):
             os.link(
                 generation_directory(path, generation) / DATA_FILE, path.with_name(_DAMAGED_NAME)
             )
         name = quarantine.quarantine_name(wall_ms, directory.identity.incarnation)
-        quarantine.put_aside(disk, directory.path, name=name, part=_DAMAGED_NAME, why=why)
+        quarantine.put_aside(
+            disk, directory.path, name=name, part=_DAMAGED_NAME, why=salvage.damage
+        )
         path.with_name(_DAMAGED_NAME).unlink(missing_ok=True)
         write_pointer(path, generation + 1)
     except OSError as error:
         raise StartRefused(f"{path} cannot be mended: {error}", exit_code=EXIT_DISK) from error
 
 
-def _mend(path: Path) -> Mended:
+def _mend(path: Path, bodies_from: Sequence[str]) -> Mended:
     """Run ``sos.catalog.mending``. Raises: StartRefused."""
-    command = child_command("sos.catalog.mending", str(path))
+    command = child_command("sos.catalog.mending", str(path), *bodies_from)
     child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603 - our own module
     code = child.returncode
     if code != 0:

@@ -99,6 +99,10 @@ class Scrubs:
         self.update()
         return request
 
+    def start_here(self) -> None:
+        """A pass of this node alone, after the one that may be running."""
+        self.take_request(self._ids.random_bytes(_REQUEST_BYTES).hex())
+
     def take_request(self, request: str) -> None:
         """A peer was asked by a person."""
         if request != self._request:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 from typing import Any
 
 from sos import __version__
@@ -57,7 +56,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
             *_digest_warnings(member.rounds.differing),
             *_damage_warnings(member.scrubs.damaged_blobs),
             *_unreadable_warnings(member),
-            *_catalog_warnings(member.store.file),
+            *_gone_warnings(member),
         ],
     }
 
@@ -91,13 +90,14 @@ def _unreadable_warnings(member: Member) -> list[str]:
     ]
 
 
-def _catalog_warnings(file: Path) -> list[str]:
+def _gone_warnings(member: Member) -> list[str]:
     """No reason to end: the file that is open may be the last one."""
-    if os.path.exists(file):
-        return []
+    catalog = None if os.path.exists(member.store.file) else member.store.file
     return [
         f"{file} is gone, and this node goes on with what it has open. If the other members are in sync, restart it: they heal "
         "it. The only member: copy all objects out first"
+        for file in (catalog, member.journal.removed_path())
+        if file is not None
     ]
 
 

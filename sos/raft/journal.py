@@ -235,6 +235,10 @@ class FileJournal:
         self._progress = progress
 
     # --- what the engine calls ----------------------------------------------------------------
+    def removed_path(self) -> str | None:
+        """Of a segment that is in use and has lost its name, if there is one: it ends with this process."""
+        return self._store.removed_path()
+
     @property
     def first_index(self) -> int:
         """Index of the first entry; one more than ``last_index`` if there is none."""

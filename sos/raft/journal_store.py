@@ -61,6 +61,9 @@ class SegmentStore:
     def failed(self) -> bool:
         return self._failed
 
+    def removed_path(self) -> str | None:
+        return next((one.path for one in self._chain.live if not self._disk.exists(one.path)), None)
+
     # --- writing ------------------------------------------------------------------------------
     def write(self, pending: list[Entry]) -> None:
         """Make ``pending``, and a cut, durable; what is durable is taken out of the list.

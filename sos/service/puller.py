@@ -208,10 +208,11 @@ class Puller:
             pulling.changed.set()
 
     async def _without_room(self, group: _Group, pulling: _Pulling) -> None:
-        """Nothing is fetched only to be thrown away; what lies here already may still be found sound."""
-        absent = set(await self._files.absent([record.blob for record, _ in group.blobs]))
+        """Nothing is fetched only to be thrown away; what lies here may still be found sound, and a bad copy be replaced."""
+        sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
+        left_out = set(await self._files.absent([*sizes])) - {*await self._files.repairable(sizes)}
         for named in group.blobs:
-            is_here = named.record.blob not in absent and await self._one(named, pulling)
+            is_here = named.record.blob not in left_out and await self._one(named, pulling)
             pulling.add(Pulled(named.record.blob, is_here))
 
     async def _together(self, group: _Group) -> frozenset[BlobId]:

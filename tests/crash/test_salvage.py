@@ -7,6 +7,7 @@ import itertools
 import os
 import re
 import shutil
+import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -476,6 +477,57 @@ def test_a_rotten_mark_costs_no_part(
     mark.write_bytes(sound)
     assert _recover(tmp_path).last_index == LAST
     _check_starts(tmp_path, APPLIED)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda path: (path / "catalog" / "current").write_bytes(b""),
+        lambda path: (path / "catalog" / "current").write_bytes(b"3\n"),
+        lambda path: (path / "catalog" / "current").write_bytes(b"0\n"),  # a look deleted "1"
+        lambda path: (path / "catalog" / "current").unlink(),
+        lambda path: (path / "catalog" / MARK_NAME).unlink(),
+        lambda path: (path / "blobs" / MARK_NAME).unlink(),
+        lambda path: shutil.rmtree(path / "blobs"),
+    ],
+)
+def test_the_last_member_is_told_how_to_write_a_small_file_again(
+    tmp_path: Path, damage: Callable[[Path], None]
+) -> None:
+    """For two bytes it was sent to its backup, with all its objects sound."""
+    _member(tmp_path, first=3)
+    damage(tmp_path)
+
+    with pytest.raises(StartRefused) as refused:
+        _recover(tmp_path)
+
+    (command,) = re.findall(r"`([^`]*echo [^`]*)`", str(refused.value))
+    subprocess.run(command, shell=True, check=True)
+    assert _recover(tmp_path).last_index == LAST
+    _check_starts(tmp_path, APPLIED)
+
+
+@pytest.mark.parametrize("is_there", [True, False])
+def test_a_damaged_body_is_taken_from_the_damaged_catalog_of_another_member(
+    tmp_path: Path, is_there: bool
+) -> None:
+    """Decision 95: each member had lost another body, and whichever went on gave one up that the others had."""
+    for name in ("own", "same", "other"):
+        (tmp_path / name).mkdir()
+        _member(tmp_path / name, first=3)
+        _damage_body(tmp_path / name, b"the-key" if name == "other" and is_there else BODY)
+    own = tmp_path / "own"
+    files = [str(tmp_path / name / "catalog" / "1" / "data.mdb") for name in ("same", "other")]
+
+    survey, _ = recover(
+        SystemDisk(), str(own), ["n1"], clock=ManualClock(), is_sure=True, bodies_from=files
+    )
+
+    assert survey.salvage is not None
+    assert survey.salvage.bodies_lost == (not is_there)
+    with closing(CatalogStore.open(own / "catalog")) as store, store.view() as view:
+        assert view.inline_body(inline_body(9, BODY).blob) == (BODY if is_there else None)
+    _check_starts(own, APPLIED)
 
 
 def test_without_log_and_catalog_it_is_no_survivor(tmp_path: Path) -> None:

@@ -82,10 +82,11 @@ def test_the_metrics_count_what_happened(cluster: Cluster) -> None:
         assert _samples(leader, f"sos_member_{name}") == [0] * 3, name
 
 
-def test_a_catalog_that_was_removed_under_a_running_node_is_told(cluster: Cluster) -> None:
+@pytest.mark.parametrize("name", ["catalog/*/data.mdb", "journal/*.seg"])
+def test_a_file_that_was_removed_under_a_running_node_is_told(cluster: Cluster, name: str) -> None:
     """The node goes on with the open file, and all looked well until its next start."""
     node = cluster.nodes[0]
-    (file,) = node.data.glob("catalog/*/data.mdb")
+    file = max(node.data.glob(name))
     aside = file.rename(cluster.directory / file.name)
     status = node.status()
     aside.rename(file)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import pytest
 
+from sos.blob.layout import blob_path
 from sos.blob.upload import WrittenBlob
 from sos.catalog.answers import Result
 from sos.catalog.model import Stored, StoredHeaders
@@ -23,6 +24,7 @@ from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.status import warnings
 
 _BLOB_BYTES: Final = 20_000
+_NEAR_BYTES: Final = 1000 * KIB  # just below the reserve
 _LOW_BYTES: Final = 512 * KIB
 _FULL_BYTES: Final = 128 * KIB
 _ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
@@ -204,6 +206,78 @@ def test_full_disks_are_replaced_one_by_one(run: Run, free_bytes: dict[str, int]
     _carry_out(run, _replace(old))
 
     assert old.name not in cluster.listed()
+
+
+def _file_of(machine: Machine, number: int) -> str:
+    assert machine.store is not None
+    with machine.store.view() as view:
+        return blob_path(machine.blobs, view.blobs()[number].blob)
+
+
+@pytest.mark.parametrize("is_quorum", [True, False])
+def test_full_members_need_not_take_what_has_its_quorum_without_them(
+    run: Run, free_bytes: dict[str, int], is_quorum: bool
+) -> None:
+    """protocols.md 3.6: each lacked another blob, and so the way to more room never ended. The same one still holds it up."""
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    run.put("second", _BLOB_BYTES)
+    cluster.world.run_for(3.0)
+    free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
+    leader.disk.lose_file(_file_of(leader, 0))
+    other.disk.lose_file(_file_of(other, 1 if is_quorum else 0))
+    cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+
+    said = cluster.change(_replace(old), 30.0)
+
+    assert said["state"] == ("done" if is_quorum else "working"), said
+    assert is_quorum or f"the disk of {other.name} is nearly full" in said["step"]
+
+
+def test_a_bad_copy_is_made_again_on_a_disk_at_its_reserve(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenarios 38, 47: a full cluster repaired nothing, for as long as it was full."""
+    cluster, (leader, rotten, _) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys(cluster.machines, _NEAR_BYTES)
+    cluster.world.run_for(2.0)
+    assert not isinstance(run.put("refused", _BLOB_BYTES), Stored)
+    path = _file_of(rotten, 0)
+    rotten.disk.flip_bit(path, 99)
+    run.asked = rotten
+    run.check()
+    run.until(lambda: not rotten.disk.exists(path))
+
+    assert cluster.world.wait_for(lambda: rotten.disk.exists(path), 150.0, step_s=1.0)
+    assert cluster.leader() is leader
+
+
+def test_who_stays_gets_what_it_lost_unnoticed_before_another_one_leaves(run: Run) -> None:
+    """protocols.md 3.6: the catalog counted copies that were gone, and the last one left with its member."""
+    leader, old, other = run.roles()
+    for machine in (leader, other):
+        machine.disk.lose_file(_file_of(machine, 0))
+    old.is_leaving = True
+
+    _carry_out(run, _remove(old))
+
+    _take_away(run, old)
+    run.check_everywhere()
+
+
+def test_the_last_member_reads_its_copies_before_the_other_one_leaves(run: Run) -> None:
+    """P1: one flipped bit there, and the only good copy left with the other one."""
+    last, first, second = run.roles()
+    first.is_leaving = True
+    _carry_out(run, _remove(first))
+    _take_away(run, first)
+    last.disk.flip_bit(_file_of(last, 0), 99)
+    second.is_leaving = True
+
+    _carry_out(run, _remove(second))
+
+    _take_away(run, second)
+    run.check_everywhere()
 
 
 def test_nobody_is_added_whose_disk_would_stop_the_writes(

@@ -13,7 +13,7 @@ from sos.catalog import model
 from sos.catalog.answers import OwedBlob
 from sos.catalog.model import BlobId, NodeId, Removal
 from sos.catalog.rules.blob import write_quorum
-from sos.core.admission import Absent, HandOver, ProposeList, Situation, Wait
+from sos.core.admission import Absent, HandOver, Look, ProposeList, Situation, Wait
 from sos.core.change_requests import ChangeRequests
 from sos.core.change_rules import judge
 from sos.core.change_words import Action, BadChange, Change, ChangeState, parse_change
@@ -228,6 +228,18 @@ def test_nobody_leaves_uncompared_while_others_lack_something() -> None:
     assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
     gone = replace(situation, connected=frozenset(nodes), held_alone={_node("n3"): 0})
     assert isinstance(judge(_remove("n3"), gone).step, ProposeList)
+
+
+def test_nobody_leaves_a_last_member_that_cannot_read_its_copies() -> None:
+    """Decision 104: they may be sound, but nobody knows."""
+    reading = _situation("n1", "n2", look=Look(read_mib=7, eta_s=3.0))
+    answer = judge(_remove("n2"), reading).answer
+    assert (answer.progress, answer.eta_s) == ({"MiB read": 7}, 3.0)
+
+    verdict = judge(_remove("n2"), replace(reading, look=Look(unreadable=2)))
+
+    assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
+    assert "n1 cannot read 2 of its copies" in verdict.answer.reason
 
 
 def test_a_new_leader_lets_nobody_leave_before_it_has_compared() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
@@ -200,6 +200,9 @@ class FakeDisk:
 
     async def absent(self, names: Sequence[BlobId]) -> list[BlobId]:
         return [name for name in names if name not in self.here]
+
+    async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        return []
 
     def has_room(self) -> bool:
         return not self.is_low
