@@ -40,13 +40,13 @@ class Absent:
 class Look:
     """The last look at those who stay after a removal (``core.last_look``); by default it is over, and nothing is in the way.
 
-    ``read_mib``, ``eta_s``: while the last member reads its replicas. ``unreadable``: how many of them it could not.
+    ``read_mib``, ``eta_s``: while the last member reads its replicas. ``trouble``: why it could not read all.
     """
 
     is_due: bool = False
     read_mib: int | None = None
     eta_s: float | None = None
-    unreadable: int = 0
+    trouble: str | None = None
 
 
 @value()

@@ -64,6 +64,7 @@ class _Care:
     compared_listed: bool = True
     owed_since: float | None = None
     job_id: int | None = None
+    job_compares: bool = False
     job_doubt: int = 0  # the member's when the job began
     pause_s: float = _RETRY_S  # after the next failure; doubles with each in a row
     retry_at: float = 0.0
@@ -151,10 +152,11 @@ class CatchUp:
                 self._start(member, care, now)
 
     def compare_again(self, nodes: Set[NodeId]) -> None:
-        """The last comparisons of ``nodes`` count no more."""
+        """The last comparisons of ``nodes`` count no more; nor one that runs, though it goes on copying."""
         for node in self._care.keys() & nodes:
-            self._care[node].compared_at = None
-            self._care[node].retry_soon(self._clock.monotonic())
+            care = self._care[node]
+            care.compared_at, care.job_compares = None, False
+            care.retry_soon(self._clock.monotonic())
 
     def _is_due(self, member: MemberView, care: _Care, now: float) -> bool:
         if care.job_id is not None or now < care.retry_at:
@@ -177,7 +179,7 @@ class CatchUp:
             care.job_id, care.ended = None, self._clock.monotonic()
             care.progress = {}
             # Blobs that nobody can give stand in the owed list: comparing again would tell nothing new.
-            if is_full and is_done:
+            if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
                 care.compared_listed = is_listed
             failed = values.get("failed", 0) if is_done else 0
@@ -196,7 +198,7 @@ class CatchUp:
             )
             log.warning("core.resync.failed", member=member.node, why=why)
 
-        care.started, care.job_doubt = now, doubt
+        care.started, care.job_doubt, care.job_compares = now, doubt, is_full
         care.marks = deque([(now, 0)])
         care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
         if care.job_id is None:

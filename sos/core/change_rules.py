@@ -184,9 +184,7 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
 
 
 def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
-    """Why ``member`` is not marked yet: it can still give what the others lost unnoticed. None: that is known, or it is away."""
-    if member.node not in situation.connected:
-        return None
+    """Why ``member`` stays for now: it may have what the others lost unnoticed. None: the last look at them is over."""
     look, staying = situation.look, [NodeId(one.node) for one in rest.members]
     names = _names(staying)
     if look.is_due:
@@ -197,10 +195,10 @@ def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdi
             f"{names} reads all its copies before {member.name} leaves: they will be the only ones"
         )
         return _working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
-    if look.unreadable:
+    if look.trouble is not None:
         return _refused(
-            f"{names} cannot read {look.unreadable} of its copies, and they would be the only ones: mend what "
-            "`scrub.replica.unreadable` in its log names, then repeat this"
+            f"{names} could not read all its copies, and they would be the only ones ({look.trouble}): mend that, see "
+            "that `sos scrub --now` finds nothing, then repeat this"
         )
     return None
 
@@ -266,6 +264,9 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
     Where a majority of the rest is ``whole``, each has its quorum; blobs named after the mark count the
     leaving member for nothing. A restart keeps it; without what only it has it goes by the word of a person.
     """
+    # Others may have gone since the mark.
+    if len(rest.members) == 1 and (looking := _is_looking(member, rest, situation)) is not None:
+        return looking
     holding = situation.whole & rest.nodes
     if len(holding) >= rest.majority:
         text = f"{member.name} is removed"

@@ -110,7 +110,7 @@ class MemberDriver:
         self._reach.update({})
         self._reach.watch(())
         self._changes.reset()
-        self._last_look.follow(None)
+        self._last_look.reset()
 
     def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
         """What this leader knows now."""
@@ -122,7 +122,6 @@ class MemberDriver:
         out = {removal.node for removal in removals}
         etas = {view.node: self._catch_up.eta_s(view.node) for view in views}
         beyond = self._risks.beyond
-        self._last_look.follow(self._changes.leaver)
         return Situation(
             leader=self._node,
             members=raft.members,
@@ -162,7 +161,7 @@ class MemberDriver:
             level=self._level(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
-            look=self._last_look.state(),
+            look=self._last_look.state(self._changes.leaver, raft.members),
         )
 
     def _whole(self, members: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:

@@ -3,41 +3,55 @@
 from __future__ import annotations
 
 from collections.abc import Set
+from typing import Final
 
 from sos.catalog.model import NodeId
 from sos.core.admission import Look
 from sos.core.catchup import CatchUp
 from sos.core.scrubs import Scrubs
 from sos.limits import MIB
+from sos.raft.members import MemberList
+
+_ATTEMPTS_MAX: Final = 2  # a gateway may die in one
 
 
 class LastLook:
-    """Of the leader, once for each removal that a person asks for."""
+    """Of the leader, once for each removal."""
 
     def __init__(self, catch_up: CatchUp, scrubs: Scrubs) -> None:
         self._catch_up = catch_up
         self._scrubs = scrubs
-        self._leaver: str | None = None
-        self._staying: Set[NodeId] = frozenset()
+        self._about: tuple[str | None, Set[str]] | None = None
+        self._is_alone = False
+        self._attempts = 0
 
-    def follow(self, leaver: str | None) -> None:
-        """``leaver``: the name of whoever is to be removed now; a look for another one counts no more."""
-        if leaver != self._leaver:
-            self._leaver, self._staying = leaver, frozenset()
+    def reset(self) -> None:
+        """This node leads no longer, or only now."""
+        self._about, self._is_alone, self._attempts = None, False, 0
 
     def begin(self, staying: Set[NodeId]) -> None:
         """Have them compared again. One alone, which is this node then, also reads all that it has: no other copy will be left."""
-        self._staying = staying
+        self._is_alone = len(staying) == 1
+        self._attempts += 1
         self._catch_up.compare_again(staying)
-        if len(staying) == 1:
+        if self._is_alone:
             self._scrubs.start_here()
 
-    def state(self) -> Look:
-        """How far it is; comparisons are waited for as any others are."""
-        if len(self._staying) != 1:
-            return Look(is_due=not self._staying)
+    def state(self, asked: str | None, members: MemberList) -> Look:
+        """How far it is for the member whose removal is ``asked`` for, or that is marked; any other look counts no more.
+
+        Comparisons are waited for as all others are.
+        """
+        marked = next((member.name for member in members.members if member.leaving), None)
+        if (about := (asked or marked, members.nodes)) != self._about:
+            self.reset()
+            self._about = about
+        if not self._is_alone:
+            return Look(is_due=not self._attempts)
         scrub = self._scrubs.own()
         if not scrub["is_done"]:
-            read_mib = scrub.get("bytes_done", 0) // MIB
-            return Look(read_mib=read_mib, eta_s=scrub.get("eta_s"))
-        return Look(is_due=scrub["error"] is not None, unreadable=scrub.get("last_unreadable", 0))
+            return Look(read_mib=scrub.get("bytes_done", 0) // MIB, eta_s=scrub.get("eta_s"))
+        if scrub["error"] is not None:
+            return Look(is_due=self._attempts < _ATTEMPTS_MAX, trouble=scrub["error"])
+        count = scrub.get("last_unreadable")
+        return Look(trouble=f"{count} are `scrub.replica.unreadable` in its log" if count else None)

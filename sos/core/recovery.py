@@ -25,7 +25,7 @@ from sos.clock import Clock
 from sos.core.members import to_raft_list
 from sos.core.only_member import OnlyMember
 from sos.core.returning import without_advice
-from sos.core.salvage import Salvage, Use, examine, remake_identity, repair
+from sos.core.salvage import Salvage, Use, examine, journal_of, remake_identity, repair
 from sos.core.snapshots import is_as_installed
 from sos.core.start import OpenDirectory, check_parts, has_catalog, probe_catalog
 from sos.disk import Disk, give_all_to_owner
@@ -41,7 +41,7 @@ from sos.raft.identity import (
     lock_stopped,
     read_identity,
 )
-from sos.raft.journal import FileJournal, open_journal
+from sos.raft.journal import FileJournal
 from sos.raft.members import NODE_ID, ListHistory, Member, MemberList
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
 from sos.raft.quarantine import Note
@@ -275,7 +275,7 @@ def _check_fit(disk: Disk, directory: DataDirectory) -> None:
     with closing(_open_catalog(directory)) as store:
         applied = store.applied()
         is_copy = is_as_installed(store.boundary, applied)
-    with closing(_open_journal(disk, directory)) as journal:
+    with closing(journal_of(disk, directory)) as journal:
         if not will_attach(journal, applied, is_as_installed=is_copy):
             raise StartRefused(misfit_words(journal, applied), exit_code=EXIT_DAMAGE)
 
@@ -332,7 +332,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     last_index = applied
     known = removed | listed.nodes
     if use is not Use.CATALOG:
-        with closing(_open_journal(disk, directory)) as journal:
+        with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
             _scan(journal, lists, applied + 1)
             last_index = journal.last_index
             known |= {node for one in lists.recorded for node in one.nodes}
@@ -387,11 +387,6 @@ def _blobs_left_out(directory: DataDirectory, kept: Set[str]) -> int:
             count += sum(bool(one.holders) and kept.isdisjoint(one.holders) for one in page)
             after = page[-1].blob
     return count
-
-
-def _open_journal(disk: Disk, directory: DataDirectory) -> FileJournal:
-    """Raises: StartRefused."""
-    return open_journal(disk, directory.part("journal"), incarnation=directory.identity.incarnation)
 
 
 def _open_catalog(directory: DataDirectory) -> CatalogStore:

@@ -156,7 +156,9 @@ class Rounds:
 
     def _successors(self, views: list[MemberView]) -> list[Successor]:
         node = self._member
-        staying = {m.node for m in node.raft.members.members if not m.leaving} - {node.node}
+        # One that is to be removed would hand back at once, and the last look begin again.
+        members = (m for m in node.raft.members.members if m.name != node.changes.leaver)
+        staying = {m.node for m in members if not m.leaving} - {node.node}
         return [
             Successor(node=view.node, disk=disk)
             for view in views

@@ -12,10 +12,11 @@ import json
 import os
 import subprocess
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from enum import Enum
 from pathlib import Path
+from shlex import quote
 from typing import Final
 
 from sos.catalog.answers import Mended
@@ -38,6 +39,7 @@ from sos.raft import quarantine
 from sos.raft.engine import NO_OP
 from sos.raft.identity import MARK_NAME, DataDirectory, Empty, Formed, Identity, any_mark
 from sos.raft.journal import FileJournal, open_journal
+from sos.raft.journal_load import SEGMENT_SUFFIX
 from sos.raft.snapshot import holds
 from sos.suspicion import CRASH_CODES
 from sos.values import value
@@ -50,6 +52,7 @@ class Use(Enum):
 
     ALL = "journal and catalog pass their checks"
     LOG = "its catalog is made again from its journal, which is whole"
+    VOTE = "its log and its catalog pass their checks; its vote is made again"
     CATALOG = "its journal is of no use, but its catalog passes its checks"
     MENDED = "its catalog is written anew from the records that are sound"
 
@@ -116,17 +119,8 @@ def examine(
 
     Raises: StartRefused if that is nothing to go on with.
     """
-    if marks := directory.rotten_marks():  # only a person knows whose that part is
-        raise StartRefused(
-            f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file; then repeat this",
-            exit_code=EXIT_DAMAGE,
-        )
+    _check_marks(directory, is_alone=is_alone)
     wiped = directory.wiped_parts()
-    if "blobs" in wiped:
-        raise StartRefused(
-            f"{directory.part('blobs')} is missing or of another incarnation: this node is no survivor"
-            + (_blobs_advice(directory) if is_alone else "")
-        )
     troubles = [f"{directory.part(name)} is missing" for name in wiped]
     applied = None if "catalog" in wiped else _applied(directory, troubles)
     journal = None if "journal" in wiped else _journal(disk, directory, troubles)
@@ -148,6 +142,13 @@ def examine(
             troubles.append(f"the journal begins at entry {journal.first_index}")
         finally:
             journal.close()
+    elif (
+        applied is not None
+        and is_alone
+        and "journal" not in wiped
+        and _lacks_only_vote(disk, directory, applied)
+    ):
+        return Salvage(damage=damage, use=Use.VOTE, applied=applied, is_whole=True)
     if applied is not None:
         return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
@@ -159,16 +160,31 @@ def examine(
 
 
 def _mark_advice(directory: DataDirectory, mark: str | Path) -> str:
-    return f"If the directory it lies in was always this node's: `echo {directory.identity.incarnation} > {mark}`"
+    return f"If the directory it lies in was always this node's: `echo {directory.identity.incarnation} > {quote(str(mark))}`"
 
 
-def _blobs_advice(directory: DataDirectory) -> str:
-    """For the last member: its catalog is worth more than nothing, and perhaps only the mark is gone."""
-    blobs = directory.part("blobs")
-    return (
-        f". To go on all the same, with the copies that lie there: `mkdir -p {blobs}; echo {directory.identity.incarnation} > "
-        f"{os.path.join(blobs, MARK_NAME)}` as the node's user; then repeat this. Larger objects without a copy answer with an error"
-    )
+def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
+    """Only a person knows whose a part is that does not say so; the last member has nobody to give it another one.
+
+    Raises: StartRefused.
+    """
+    if marks := directory.rotten_marks():
+        why = f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file"
+        raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
+    journal, blobs = Path(directory.part("journal")), Path(directory.part("blobs"))
+    if is_alone and not blobs.exists():
+        raise StartRefused(
+            f"{blobs} is missing: put it back. To go on without it, and with an error for each object above 16 KiB: "
+            f"`mkdir {quote(str(blobs))}` as the node's user; then repeat this"
+        )
+    for part, is_used in ((blobs, True), (journal, any(journal.glob(f"*{SEGMENT_SUFFIX}")))):
+        if is_alone and is_used and not (mark := part / MARK_NAME).exists():
+            why = f"{mark} is gone. {_mark_advice(directory, mark)}; else move that directory away"
+            raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
+    if "blobs" in directory.wiped_parts():
+        raise StartRefused(
+            f"{blobs} is missing or of another incarnation: this node is no survivor"
+        )
 
 
 def _catalog_advice(directory: DataDirectory) -> str | None:
@@ -183,7 +199,11 @@ def _catalog_advice(directory: DataDirectory) -> str | None:
         if str(read_pointer(path)) in found:
             return None
     # One of several may be half written, or of an earlier time.
-    return f"`echo {found[0]} > {path / POINTER}`; then repeat this" if len(found) == 1 else None
+    return (
+        f"`echo {found[0]} > {quote(str(path / POINTER))}`; then repeat this"
+        if len(found) == 1
+        else None
+    )
 
 
 def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock) -> None:
@@ -199,14 +219,15 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         CatalogStore.create(directory.part("catalog"), decode_formation(formation.record)).close()
     elif salvage.use is Use.CATALOG:
         directory.begin_part_anew("journal", wall_ms=wall_ms, why=salvage.damage)
-        journal = open_journal(
-            disk, directory.part("journal"), incarnation=directory.identity.incarnation
-        )
+        journal = journal_of(disk, directory)
         index, term = salvage.applied
         # They stand for what was there, so that copies of the catalog can be described; nobody is ever sent them.
         journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:])
         journal.setCurrentTerm(term, None)
         journal.close()
+    elif salvage.use is Use.VOTE:
+        with closing(journal_of(disk, directory, may_lack_vote=True)) as journal:
+            journal.setCurrentTerm(journal.getCurrentTerm() + 1, None)
     elif salvage.use is Use.MENDED:
         _use_mended(disk, directory, salvage, wall_ms)
 
@@ -227,6 +248,9 @@ def _try_mending(
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
+        if bodies_from:
+            why = f"{error}; the cause may lie in a file of --bodies-from: copy it again, or repeat this without it"
+            raise StartRefused(why, exit_code=EXIT_DAMAGE) from error
         troubles.append(str(error))
         return None
     finally:
@@ -293,12 +317,29 @@ def _applied(directory: DataDirectory, troubles: list[str]) -> tuple[int, int] |
         store.close()
 
 
-def _journal(disk: Disk, directory: DataDirectory, troubles: list[str]) -> FileJournal | None:
+def journal_of(disk: Disk, directory: DataDirectory, *, may_lack_vote: bool = False) -> FileJournal:
+    """Of a stopped node. Raises: as ``open_journal``."""
+    incarnation = directory.identity.incarnation
+    return open_journal(
+        disk, directory.part("journal"), incarnation=incarnation, may_lack_vote=may_lack_vote
+    )
+
+
+def _lacks_only_vote(disk: Disk, directory: DataDirectory, applied: tuple[int, int]) -> bool:
+    """A vote is a promise to others, of whom none is left in an epoch of one."""
+    journal = _journal(disk, directory, [], may_lack_vote=True)
+    if journal is None:
+        return False
+    with closing(journal):
+        return holds(journal, *applied)
+
+
+def _journal(
+    disk: Disk, directory: DataDirectory, troubles: list[str], *, may_lack_vote: bool = False
+) -> FileJournal | None:
     """The journal, if it is sound."""
     try:
-        return open_journal(
-            disk, directory.part("journal"), incarnation=directory.identity.incarnation
-        )
+        return journal_of(disk, directory, may_lack_vote=may_lack_vote)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise

@@ -8,11 +8,11 @@ index on it supersedes the ones before, so no crash can bring an overwritten ent
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from typing import Final, overload
 
 from sos.disk import Disk, File
-from sos.errors import EXIT_DISK, DiskFull, StartRefused
+from sos.errors import EXIT_DISK, DiskFull, JournalDamaged, StartRefused
 from sos.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
 from sos.raft.journal_format import (
     RECORD_PAYLOAD_BYTES_MAX,
@@ -337,20 +337,27 @@ def open_journal(
     kept_bytes_min: int = JOURNAL_KEPT_BYTES_MIN,
     kept_bytes_max: int = JOURNAL_KEPT_BYTES_MAX,
     cache_bytes: int = CACHE_BYTES,
+    may_lack_vote: bool = False,
 ) -> FileJournal:
     """The journal in ``directory``, which exists; made if there is none, repaired after a crash.
 
-    When this returns, everything in it is durable. Raises: JournalDamaged (this node must not vote),
+    ``may_lack_vote``: for `sos recover`; without a sound vote it is in the term of its last entry, in memory alone.
+    When this returns, everything else in it is durable. Raises: JournalDamaged (this node must not vote),
     StartRefused (no space), FatalStop (I/O error).
     """
     with ExitStack() as on_failure:
         try:
-            vote = VoteFile.load(disk, directory, incarnation=incarnation)
+            vote = None
+            with suppress(JournalDamaged) if may_lack_vote else nullcontext():
+                vote = VoteFile.load(disk, directory, incarnation=incarnation)
             progress, progress_file = _open_progress(disk, directory, incarnation)
             on_failure.callback(progress_file.close)
             log = load_log(disk, directory, incarnation=incarnation, progress=progress)
             for segment in log.chain.segments:
                 on_failure.callback(segment.file.close)
+            if vote is None and may_lack_vote:
+                last = Vote(term=max(log.positions.terms[-1:], default=0), voted_for=None)
+                vote = VoteFile(disk, directory, incarnation=incarnation, vote=last)
             if vote is None and not log.chain.segments:
                 vote = VoteFile.create(disk, directory, incarnation=incarnation)
             disk.fsync_directory(directory)  # a name that a crash left unsynced counts from now on

@@ -164,7 +164,16 @@ class Upkeep:
             absent = set(await self._files.absent([copy.blob for copy in page]))
             # After a barrier: rows of yesterday may count copies that were lost since.
             needless = await self._access.read(partial(self._needless, page, absent))
-            await self._files.remove_bad(needless)
+            waiting = await self._wait_for_repair(absent)
+            await self._files.remove_bad([copy for copy in needless if copy.blob not in waiting])
+
+    async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
+        """On a disk at its reserve a blob is copied only while its bad copy is there."""
+        if self._files.has_room():
+            return set()
+        records = self._access.peek(lambda view: [view.blob(blob) for blob in absent])
+        sizes = {record.blob: record.size_bytes for record in records if record is not None}
+        return set(await self._files.repairable(sizes))
 
     def _needless(self, page: list[BadCopy], absent: set[BlobId], view: View) -> list[BadCopy]:
         state = self._access.link.state

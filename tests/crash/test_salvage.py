@@ -122,6 +122,10 @@ def _damage_journal(path: Path) -> None:
     segment.write_bytes(data)
 
 
+def _damage_vote(path: Path) -> None:
+    (path / "journal" / "vote").write_bytes(b"rot")
+
+
 def _damage_catalog(path: Path) -> None:
     os.truncate(path / "catalog" / "1" / "data.mdb", 8192)
 
@@ -187,6 +191,8 @@ CASES = [
     (_damage_body, 3, Use.MENDED, True, APPLIED, LAST),
     (_note, 1, Use.LOG, False, 1, LAST),
     (_damage_journal, 1, Use.CATALOG, False, APPLIED, APPLIED),
+    (_damage_vote, 3, Use.VOTE, True, APPLIED, LAST),
+    (lambda path: (path / "journal" / "vote").unlink(), 1, Use.VOTE, True, APPLIED, LAST),
     (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
     (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),  # an older catalog
     (_forked_journal, 1, Use.CATALOG, False, APPLIED + 1, APPLIED + 1),
@@ -488,23 +494,53 @@ def test_a_rotten_mark_costs_no_part(
         lambda path: (path / "catalog" / "current").unlink(),
         lambda path: (path / "catalog" / MARK_NAME).unlink(),
         lambda path: (path / "blobs" / MARK_NAME).unlink(),
+        lambda path: (path / "journal" / MARK_NAME).unlink(),
         lambda path: shutil.rmtree(path / "blobs"),
     ],
 )
 def test_the_last_member_is_told_how_to_write_a_small_file_again(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
-    """For two bytes it was sent to its backup, with all its objects sound."""
-    _member(tmp_path, first=3)
-    damage(tmp_path)
+    """For two bytes it was sent to its backup, with all its objects sound, or lost its last writes."""
+    path = tmp_path / "my data"
+    path.mkdir()
+    _member(path, first=3)
+    damage(path)
 
-    with pytest.raises(StartRefused) as refused:
+    for _ in range(1 if (path / "blobs").exists() else 2):
+        with pytest.raises(StartRefused) as refused:
+            _recover(path)
+        (command,) = re.findall(r"`((?:echo|mkdir) [^`]*)`", str(refused.value))
+        subprocess.run(command, shell=True, check=True)
+
+    assert _recover(path).last_index == LAST
+    _check_starts(path, APPLIED)
+
+
+def test_nobody_is_told_to_claim_the_blobs_of_another_node(tmp_path: Path) -> None:
+    """The sweep would delete them."""
+    _member(tmp_path, first=3)
+    (tmp_path / "blobs" / MARK_NAME).write_text("0123456789abcdef\n")
+
+    with pytest.raises(StartRefused, match=r"no survivor$"):
         _recover(tmp_path)
 
-    (command,) = re.findall(r"`([^`]*echo [^`]*)`", str(refused.value))
-    subprocess.run(command, shell=True, check=True)
-    assert _recover(tmp_path).last_index == LAST
-    _check_starts(tmp_path, APPLIED)
+
+def test_a_bad_file_of_another_member_is_not_taken_for_the_own_catalog(tmp_path: Path) -> None:
+    """It sent to the backup whoever had only copied that file in part."""
+    _member(tmp_path, first=3)
+    _damage_body(tmp_path)
+    (short := tmp_path / "short").write_bytes((tmp_path / "catalog/1/data.mdb").read_bytes()[:8192])
+
+    with pytest.raises(StartRefused, match="repeat this without it"):
+        recover(
+            SystemDisk(),
+            str(tmp_path),
+            ["n1"],
+            clock=ManualClock(),
+            is_sure=True,
+            bodies_from=[str(short)],
+        )
 
 
 @pytest.mark.parametrize("is_there", [True, False])

@@ -75,6 +75,21 @@ def test_each_connection_is_compared_in_full_once() -> None:
     assert len(bed.started) == 2
 
 
+def test_a_comparison_that_runs_does_not_pass_for_a_new_one() -> None:
+    """Decision 104: its inventory may be hours old."""
+    bed = Bed()
+    bed.update(BACK)
+    bed.care.compare_again({N2})
+    bed.ends[0](True, {"failed": 0})
+    assert not bed.care.is_compared(BACK)
+
+    bed.update(BACK)
+    bed.ends[1](True, {"failed": 0})
+
+    assert bed.care.is_compared(BACK)
+    assert not bed.cancelled
+
+
 def test_long_resyncs_hold_up_no_other_member() -> None:
     """Two newcomers may need days, and an old member one rotten copy."""
     bed = Bed()

@@ -236,10 +236,23 @@ def test_nobody_leaves_a_last_member_that_cannot_read_its_copies() -> None:
     answer = judge(_remove("n2"), reading).answer
     assert (answer.progress, answer.eta_s) == ({"MiB read": 7}, 3.0)
 
-    verdict = judge(_remove("n2"), replace(reading, look=Look(unreadable=2)))
+    verdict = judge(_remove("n2"), replace(reading, look=Look(trouble="no memory")))
 
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
-    assert "n1 cannot read 2 of its copies" in verdict.answer.reason
+    assert "n1 could not read all its copies" in verdict.answer.reason
+    assert "no memory" in verdict.answer.reason
+
+
+def test_the_last_look_is_also_for_who_is_away_and_for_who_became_the_last_one() -> None:
+    """Decision 104: a member that only reboots has its copies still; and a third one may go after the mark."""
+    due, whole = Look(is_due=True), frozenset({_node("n1")})
+    for situation, staying in (
+        (_away("n3", 0, look=due), {"n1", "n2"}),
+        (_situation("n1", "n3", leaving="n3", whole=whole, look=due), {"n1"}),
+    ):
+        step = judge(_remove("n3"), situation).step
+        assert isinstance(step, Wait)
+        assert step.looks_at == {*map(_node, staying)}
 
 
 def test_a_new_leader_lets_nobody_leave_before_it_has_compared() -> None:

@@ -46,7 +46,11 @@ class FakeCatalog:
         return query(self)
 
     def blob(self, name: BlobId) -> object | None:
-        return SimpleNamespace(holders=self.holders) if name in self.named else None
+        return (
+            SimpleNamespace(blob=name, size_bytes=1, holders=self.holders)
+            if name in self.named
+            else None
+        )
 
     @property
     def applied_index(self) -> int:
@@ -68,6 +72,13 @@ class FakeFiles:
     pinned: set[BlobId] = field(default_factory=set)
     bad: list[BadCopy] = field(default_factory=list)
     scans: int = 0
+    is_low: bool = False
+
+    def has_room(self) -> bool:
+        return not self.is_low
+
+    async def repairable(self, sizes: dict[BlobId, int]) -> list[BlobId]:
+        return [*sizes]
 
     async def bad_copies(self) -> list[BadCopy]:
         return list(self.bad)
@@ -328,6 +339,21 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     bed.clock.advance(601)
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [young]
+
+
+def test_a_bad_copy_stays_until_it_is_replaced_on_a_disk_at_its_reserve() -> None:
+    """Without it the blob would be missing there like any other, and wait for room."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    bed.files.is_low = True
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == [copy]
+
+    bed.files.here = {copy.blob}
+    bed.clock.advance(601)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == []
 
 
 def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
