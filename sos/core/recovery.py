@@ -191,6 +191,10 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     is_sound = survey.salvage is None
     is_done = is_sound and not follows and is_of(survey.epoch, kept) and (begun > 0 or not lost)
     if is_sound and not (lost or follows or is_done):
+        if len(kept) == 1:
+            raise StartRefused(
+                "this directory is sound, and that of the only member: start the node"
+            )
         raise StartRefused(
             "--only names every member, and this directory is sound. If others are damaged, begin on one of those, and run "
             "here what it prints there; if none is, start the nodes, and they go on"
