@@ -24,9 +24,7 @@ _RETRY_S_MAX: Final = (
 )
 # Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
 _LOW_RETRY_S: Final = 120.0
-_FEW_BLOBS: Final = (
-    256  # it is asked for those whenever their number changes: one may replace a bad copy
-)
+_FEW_BLOBS: Final = 256  # cost little to go through, and one may replace a bad copy
 _COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 # The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
@@ -68,7 +66,6 @@ class _Care:
     owed_since: float | None = None
     job_id: int | None = None
     job_compares: bool = False
-    job_owed: int = 0  # blobs, when the job began
     job_doubt: int = 0  # the member's when the job began
     pause_s: float = _RETRY_S  # after the next failure; doubles with each in a row
     retry_at: float = 0.0
@@ -172,8 +169,8 @@ class CatchUp:
             for other in self._care.values()
         )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        is_news = member.blobs_owed <= _FEW_BLOBS and member.blobs_owed != care.job_owed
-        rests = member.is_disk_low and now - care.ended < _LOW_RETRY_S and not is_news
+        rest_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
+        rests = member.is_disk_low and now - care.ended < rest_s
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
 
     def _start(self, member: MemberView, care: _Care, now: float) -> None:
@@ -204,7 +201,6 @@ class CatchUp:
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt, care.job_compares = now, doubt, is_full
-        care.job_owed = member.blobs_owed
         care.marks = deque([(now, 0)])
         care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
         if care.job_id is None:

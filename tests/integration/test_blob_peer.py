@@ -677,7 +677,7 @@ def test_full_disks(tmp_path: Path) -> None:
     """Fault 37, 38: a full peer costs its copy; a full quorum is told as such, and nothing stays."""
 
     async def test(made: list[Node]) -> None:
-        def full() -> None:
+        def full(_: object) -> None:
             raise DiskFull("full")
 
         def fill(node: Node) -> None:
@@ -747,7 +747,7 @@ def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
     """P19: with an I/O error on its own disk the coordinator does not return a quorum of others: the process ends."""
 
     async def test(made: list[Node]) -> None:
-        def broken() -> None:
+        def broken(_: object) -> None:
             raise OSError(5, "Input/output error")
 
         object.__setattr__(made[0].files._spool, "check_space", broken)

@@ -248,7 +248,7 @@ def test_a_bad_copy_is_made_again_on_a_disk_at_its_reserve(
     run.check()
     run.until(lambda: not rotten.disk.exists(path))
 
-    assert cluster.world.wait_for(lambda: rotten.disk.exists(path), 10.0)
+    assert cluster.world.wait_for(lambda: rotten.disk.exists(path), 40.0, step_s=1.0)
     assert cluster.leader() is leader
 
 
