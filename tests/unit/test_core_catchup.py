@@ -6,6 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
+import pytest
+
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore
 from sos.clock import ManualClock
@@ -256,15 +258,16 @@ def test_blobs_that_nobody_has_make_no_loop_of_comparisons() -> None:
     assert {"node": N2, "full": False} in bed.started[count:]
 
 
-def test_a_member_that_calls_its_disk_low_is_asked_seldom() -> None:
+@pytest.mark.parametrize(("owed", "times"), [(1000, range(2, 6)), (1, range(9, 12))])
+def test_a_member_that_calls_its_disk_low_is_asked_seldom(owed: int, times: range) -> None:
     """It does so until a quarter above its reserve, and takes blobs from the reserve on."""
-    bed, low = Bed(), replace(BACK, blobs_owed=1, is_disk_low=True)
+    bed, low = Bed(), replace(BACK, blobs_owed=owed, is_disk_low=True)
     for _ in range(300):
         bed.update(low, after_s=1.0)
         if bed.ends:
             bed.ends.pop()(True, {"failed": 1})
 
-    assert 2 <= len(bed.started) <= 5
+    assert len(bed.started) in times
 
 
 def test_a_member_may_lack_a_blob_for_days() -> None:
