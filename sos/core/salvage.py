@@ -61,7 +61,7 @@ class Use(Enum):
 class Salvage:
     """``damage``: what was found. ``applied``: (index, term) of the last entry in the catalog that it goes on with.
 
-    ``is_whole``: the catalog alone is damaged. Whatever else was found, entries that this node acknowledged may be gone.
+    ``is_whole``: the catalog alone is damaged, or the vote. Whatever else was found, entries that this node acknowledged may be gone.
     ``bodies_lost``, ``adds_up``: of a mended catalog, as ``Mended``; ``bodies_from``: as it was asked for.
     """
 

@@ -235,10 +235,6 @@ class FileJournal:
         self._progress = progress
 
     # --- what the engine calls ----------------------------------------------------------------
-    def removed_path(self) -> str | None:
-        """Of a segment that is in use and has lost its name, if there is one: it ends with this process."""
-        return self._store.removed_path()
-
     @property
     def first_index(self) -> int:
         """Index of the first entry; one more than ``last_index`` if there is none."""
@@ -295,6 +291,10 @@ class FileJournal:
             return []
         stop = min(first + count_max, self._stop)
         return self._read(first, self._stop_within(first, stop, bytes_max))
+
+    def removed_path(self) -> str | None:
+        """Of a segment that is in use and has lost its name, if there is one: it ends with this process."""
+        return self._store.removed_path()
 
     def close(self) -> None:
         """Give the files back. What was not synced is lost."""
