@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import sys
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
@@ -48,6 +47,8 @@ _ROWS: Final = 10_000  # of one transaction: up to 160 MB
 _TOLD_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
+_Naming = tuple[bytes, ObjectRecord | PartRecord]  # a row that names a body, with its key
+
 
 def mend(directory: Path, others: Sequence[View]) -> Mended:
     """Raises: Corruption, LmdbError, OSError."""
@@ -63,8 +64,7 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
         adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
         mender = _Mender(transaction, replace(state, record_sum=copied))
-        found = mender.take_missing(others)
-        count = mender.give_up_missing()
+        found, count = mender.mend_missing(others)
         # A body's checksum may be damaged with it; nothing else explains a wrong sum.
         if not (adds_up or found or count):
             raise Corruption("records are missing or of another time")
@@ -104,42 +104,39 @@ def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
 
 
 class _Mender(RowWriter):
-    def take_missing(self, others: Sequence[View]) -> int:
-        """Add the small bodies that are named and not there, as far as ``others`` have them; how many."""
-        if not others:
-            return 0
-        references = Counter((record.blob, record.size_bytes) for _, record in self._bereft())
+    def mend_missing(self, others: Sequence[View]) -> tuple[int, int]:
+        """Of the small bodies that are named and not there: how many came from ``others``, and how many are given up."""
+        naming: dict[tuple[BlobId, int], list[_Naming]] = {}
+        for row_key, record in self._bereft():
+            assert record.blob is not None
+            naming.setdefault((record.blob, record.size_bytes), []).append((row_key, record))
         found = 0
-        for (blob, size_bytes), count in references.items():
-            assert blob is not None
+        for (blob, size_bytes), rows in naming.items():
             body = _sound_body(others, blob)
             if body is not None and len(body) == size_bytes:
                 self.perform(AddInline(blob, body))
-                self.perform(SetInlineCount(blob, count))
+                self.perform(SetInlineCount(blob, len(rows)))
                 found += 1
-        return found
+            else:
+                self._give_up(blob, size_bytes, rows)
+        self.finish()
+        return found, len(naming) - found
 
-    def give_up_missing(self) -> int:
-        """Make a blob without holders of each small body that is named and not there; how many."""
-        references: Counter[tuple[BlobId, int]] = Counter()
-        for row_key, record in list(self._bereft()):
-            assert record.blob is not None
-            references[record.blob, record.size_bytes] += 1
+    def _give_up(self, blob: BlobId, size_bytes: int, rows: Sequence[_Naming]) -> None:
+        """Make it a blob without holders."""
+        for row_key, record in rows:
             if isinstance(record, PartRecord):
                 self._replace(row_key, upload_records.encode_part(replace(record, inline=False)))
             else:
                 self._replace(row_key, records.encode_object(replace(record, inline=False)))
-        for (blob, size_bytes), count in references.items():
-            lost = BlobRecord(
-                blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=count, inline=False
-            )
-            self.perform(AddBlob(lost))
-            for member in self.members():
-                self.perform(AddOwed(member.node, blob, size_bytes))
-        self.finish()
-        return len(references)
+        lost = BlobRecord(
+            blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=len(rows), inline=False
+        )
+        self.perform(AddBlob(lost))
+        for member in self.members():
+            self.perform(AddOwed(member.node, blob, size_bytes))
 
-    def _bereft(self) -> Iterator[tuple[bytes, ObjectRecord | PartRecord]]:
+    def _bereft(self) -> Iterator[_Naming]:
         """Rows that name a small body which is not there."""
         for table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION, keys.PART):
             decode = upload_records.decode_part if table == keys.PART else records.decode_object

@@ -168,13 +168,14 @@ class MemberDriver:
         """Asked for only while somebody is leaving: it reads rows."""
         if not any(member.leaving for member in members.members):
             return frozenset()
-        staying = {NodeId(member.node) for member in members.members if not member.leaving}
+        rest = MemberList(members=tuple(one for one in members.members if not one.leaving))
+        staying = rest.nodes
         # The one that leaves may be away for a while. What only others have that are away stays with them.
         sources = frozenset(
             view.node for view in views if view.is_connected or view.node not in staying
         )
         compared = [one for one in views if one.node in staying and self._catch_up.is_compared(one)]
-        quorum = Quorum(frozenset(one.node for one in compared), len(staying) // 2 + 1)
+        quorum = Quorum(frozenset(one.node for one in compared), rest.majority)
         with self._store.view() as catalog:
             index = catalog.member_list().index
             return frozenset(

@@ -164,27 +164,31 @@ def _mark_advice(directory: DataDirectory, mark: str | Path) -> str:
 
 
 def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
-    """Only a person knows whose a part is that does not say so; the last member has nobody to give it another one.
-
-    Raises: StartRefused.
-    """
+    """Only a person knows whose a part is that does not say so. Raises: StartRefused."""
     if marks := directory.rotten_marks():
         why = f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file"
         raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
+    if is_alone:
+        _check_marks_are_there(directory)
+    if "blobs" in directory.wiped_parts():
+        raise StartRefused(
+            f"{directory.part('blobs')} is missing or of another incarnation: this node is no survivor"
+        )
+
+
+def _check_marks_are_there(directory: DataDirectory) -> None:
+    """Of the last member, to which nobody gives another part. Raises: StartRefused."""
     journal, blobs = Path(directory.part("journal")), Path(directory.part("blobs"))
-    if is_alone and not blobs.exists():
+    if not blobs.exists():
         raise StartRefused(
             f"{blobs} is missing: put it back. To go on without it, and with an error for each object above 16 KiB: "
             f"`mkdir {quote(str(blobs))}` as the node's user; then repeat this"
         )
-    for part, is_used in ((blobs, True), (journal, any(journal.glob(f"*{SEGMENT_SUFFIX}")))):
-        if is_alone and is_used and not (mark := part / MARK_NAME).exists():
+    has_log = any(journal.glob(f"*{SEGMENT_SUFFIX}"))
+    for part in (blobs, journal) if has_log else (blobs,):
+        if not (mark := part / MARK_NAME).exists():
             why = f"{mark} is gone. {_mark_advice(directory, mark)}; else move that directory away"
             raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
-    if "blobs" in directory.wiped_parts():
-        raise StartRefused(
-            f"{blobs} is missing or of another incarnation: this node is no survivor"
-        )
 
 
 def _catalog_advice(directory: DataDirectory) -> str | None:

@@ -8,9 +8,11 @@ import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 # Outgoing connections take their ports above.
 PORT_FIRST, PORT_LAST = 10_000, 32_760
+_DRAWS_MAX: Final = 100  # for each port
 
 
 def free_ports(
@@ -21,17 +23,22 @@ def free_ports(
     first: int = PORT_FIRST,
     last: int = PORT_LAST,
 ) -> list[int]:
-    """Ports of loopback that can be bound now; each is the first of ``in_a_row`` free ones. ``beside``: pairs drawn before."""
+    """Ports of loopback that can be bound now; each is the first of ``in_a_row`` free ones. ``beside``: pairs drawn before.
+
+    Raises: OSError, if there are hardly any.
+    """
     found: list[int] = []
     taken = {port + step for port in beside for step in (0, 1)}
-    while len(found) < count:
+    for _ in range(_DRAWS_MAX * count):
         port = random.randrange(first, last - in_a_row + 1)  # noqa: S311 - no secret
         wanted = {*range(port, port + in_a_row)}
         if wanted & taken or not all(_can_bind(p) for p in wanted):
             continue
         taken |= wanted
         found.append(port)
-    return found
+        if len(found) == count:
+            return found
+    raise OSError(f"too few ports from {first} to {last} are free")
 
 
 def _can_bind(port: int) -> bool:

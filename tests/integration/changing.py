@@ -54,7 +54,7 @@ def run_sos(*arguments: str, prefix: tuple[str, ...] = ()) -> subprocess.Complet
         capture_output=True,
         text=True,
         cwd=REPOSITORY,
-        timeout=120,
+        timeout=60 if prefix else 120,
         check=False,
     )
 

@@ -86,7 +86,8 @@ def test_the_metrics_count_what_happened(cluster: Cluster) -> None:
 def test_a_file_that_was_removed_under_a_running_node_is_told(cluster: Cluster, name: str) -> None:
     """The node goes on with the open file, and all looked well until its next start."""
     node = cluster.nodes[0]
-    file = max(node.data.glob(name))
+    *older, file = sorted(node.data.glob(name))
+    assert not older or file.suffix == ".seg"
     aside = file.rename(cluster.directory / file.name)
     status = node.status()
     aside.rename(file)
