@@ -2,6 +2,7 @@
 
     DIR/damaged                              left before the process ends: the next start takes it as damage
     DIR/quarantine/<time>-<incarnation>/     the parts that the old incarnation left, and in ``why`` what was found
+                                             and ``only-copy``, empty, if ``why`` begins so: either may rot
 
 Nothing in quarantine is ever read again by a node; the newest two are kept for a person to look at.
 """
@@ -29,6 +30,7 @@ QUARANTINE_NAME: Final = "quarantine"
 WHY_NAME: Final = "why"
 KEPT: Final = 2
 ONLY_COPY: Final = "the only copy"  # begins the reason of what a node never deletes
+_ONLY_COPY_NAME: Final = "only-copy"
 KEPT_WORDS: Final = "has what this node had before"  # in what status warns of
 _VERSION: Final = 1
 _MOMENT: Final = "%Y%m%dT%H%M%SZ"
@@ -53,15 +55,11 @@ class Note:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PutAside:
-    """One directory in quarantine."""
+    """One directory in quarantine. ``is_only_copy``: it has writes that no other catalog has."""
 
     path: str
     why: str
-
-    @property
-    def is_only_copy(self) -> bool:
-        """Whether it has writes that no other catalog has."""
-        return self.why.startswith(ONLY_COPY)
+    is_only_copy: bool
 
 
 # --- the note -------------------------------------------------------------------------------------
@@ -104,6 +102,8 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
             disk.mkdir(child)
         disk.fsync_directory(parent)
     if not disk.exists(os.path.join(directory, WHY_NAME)):
+        if why.startswith(ONLY_COPY):
+            write_file(disk, directory, _ONLY_COPY_NAME, b"")
         write_file(disk, directory, WHY_NAME, f"{why}\n".encode())
     target = os.path.join(directory, part)
     if disk.exists(target):
@@ -121,8 +121,11 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
     found = []
     for name in disk.listing(quarantine):
         directory = os.path.join(quarantine, name)
-        why = read_file(disk, os.path.join(directory, WHY_NAME)) or b""
-        found.append(PutAside(path=directory, why=why.decode(errors="replace").strip()))
+        written = read_file(disk, os.path.join(directory, WHY_NAME)) or b""
+        why = written.decode(errors="replace").strip()
+        is_marked = disk.exists(os.path.join(directory, _ONLY_COPY_NAME))
+        is_only_copy = is_marked or why.startswith(ONLY_COPY)
+        found.append(PutAside(path=directory, why=why, is_only_copy=is_only_copy))
     return tuple(found)
 
 

@@ -36,10 +36,14 @@ class _Bed:
         cluster.start()
         self.wait(cluster.is_whole)
         self.call(lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
-        request = PutRequest(target=_TARGET, headers=StoredHeaders(content_type="a/b"))
-        body = Body(body_of(1, _SIZE), 0.0, tells_length=True)
-        assert isinstance(self.call(lambda cases: cases.objects.put(request, body)), Stored)
+        assert isinstance(self.put(_TARGET.key), Stored)
         self.wait(lambda: all(map(_copies, cluster.machines.values())) and cluster.is_whole())
+
+    def put(self, key: str, *, size: int = _SIZE) -> Any:
+        headers = StoredHeaders(content_type="a/b")
+        request = PutRequest(target=_TARGET._replace(key=key), headers=headers)
+        body = Body(body_of(1, size), 0.0, tells_length=True)
+        return self.call(lambda cases: cases.objects.put(request, body))
 
     def prepare(self) -> None:
         self.fill()
@@ -207,6 +211,24 @@ def test_nobody_leaves_before_what_a_comparison_found_is_seen() -> None:
 
         bed.wait(lambda: bed.cluster.listed() == {heir.name})
         bed.check_read()
+
+
+def test_a_slow_leader_hands_nothing_to_who_is_to_leave() -> None:
+    """That one would hand back at once, and the last look at the slow disk would begin again."""
+    with _bed(6, nodes=2, prepare=_Bed.fill) as bed:
+        heir = bed.cluster.leader()
+        assert heir is not None
+        (leaving,) = (one for one in bed.cluster.machines.values() if one is not heir)
+        leaving.is_leaving = True
+        bed.cluster.watch.is_static = False
+        heir.sync_range_s = (0.2, 0.2)
+        for _ in range(8):  # a little less than it takes to hand over
+            bed.put("small", size=8)
+
+        bed.until("done", "remove", name=leaving.name)
+
+        assert bed.cluster.listed() == {heir.name}
+        assert not bed.cluster.world.counts["core.leader.hands_over"]
 
 
 def test_a_leaving_member_that_was_renewed_gives_back_what_it_kept() -> None:

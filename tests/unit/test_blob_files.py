@@ -432,6 +432,15 @@ def test_a_directory_that_is_gone_ends_the_process(bed: Bed, what: str) -> None:
     assert [stop.exit_code for stop in bed.fatal] == [EXIT_DISK]
 
 
+def test_a_write_names_the_directory_that_is_gone(bed: Bed) -> None:
+    """Not its temporary file, with which nothing is wrong."""
+    directory = bed.file(blob(1)).parent
+    directory.rmdir()
+
+    with pytest.raises(FatalStop, match=f"write of {directory} failed"):
+        bed.run(bed.put(blob(1), b"bytes"))
+
+
 @pytest.mark.parametrize("size", [100, 5 * MIB])
 def test_full_disk_is_told_apart(bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
     """Fault 37: no space refuses this blob, and the process lives on."""

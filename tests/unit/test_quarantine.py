@@ -153,6 +153,22 @@ def test_two_are_kept_in_quarantine() -> None:
     assert kept == [names[0], *names[-2:]]
 
 
+@pytest.mark.parametrize("lost", ["a bit of why", "why", "only-copy"])
+def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
+    """Else one flipped bit hands its catalog to ``drop_oldest``, and its blobs to the sweep."""
+    disk, _ = _member()
+    why = f"{quarantine.ONLY_COPY} of k"
+    DataDirectory.renew(disk, "/n1", name="n1", ids=_Other(0xA0), wall_ms=WALL_MS, why=why)
+    (aside,) = quarantine.list_aside(disk, "/n1")
+
+    if lost == "a bit of why":
+        disk.flip_bit(f"{aside.path}/why", 9)
+    else:
+        disk.unlink(f"{aside.path}/{lost}")
+
+    assert quarantine.has_only_copy(disk, "/n1")
+
+
 def test_a_note_is_durable_and_speaks_of_one_incarnation() -> None:
     """P11: differing catalogs both pass their checks; the note is what makes the next start come back wiped."""
     disk, directory = _member()
