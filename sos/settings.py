@@ -24,6 +24,7 @@ from sos.values import value
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - told apart, not bound
+_LABEL_CHARS_MAX: Final = 63  # RFC 1035 2.3.4; Python refuses to look up any other name
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9._:%-]+\Z")  # a name, IPv4, or IPv6 with its zone
 
 
@@ -164,6 +165,9 @@ def parse_address(text: str) -> Address:
     if (
         not colon
         or not _HOST_PATTERN.match(host)
+        or not all(
+            0 < len(label) <= _LABEL_CHARS_MAX for label in host.removesuffix(".").split(".")
+        )
         or not port.isascii()
         or not port.isdigit()
         or not 0 < int(port) < 65536

@@ -31,7 +31,7 @@ _REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
 _SOON_S: Final = 0.05  # how long a line of ``info_soon`` may wait
 _SOON_LINES_MAX: Final = 200
 _SELDOM_S: Final = 60.0
-_KINDS_MAX: Final = 256  # remembered: strangers must not fill the memory either
+_KINDS_MAX: Final = 256  # in a minute: strangers fill neither the log nor the memory
 _EVENTS_MAX: Final = 1000  # events are names in the code; messages of libraries are not
 
 
@@ -182,8 +182,12 @@ class Seldom:
         now = self._clock.monotonic()
         if now - self._written.get((event, kind), -_SELDOM_S) < _SELDOM_S:
             return
+        self._written.pop((event, kind), None)
         if len(self._written) >= _KINDS_MAX:
-            self._written.clear()
+            oldest, at = next(iter(self._written.items()))
+            if now - at < _SELDOM_S:
+                return  # somebody makes up kinds
+            del self._written[oldest]
         self._written[event, kind] = now
         log.warning(event, **fields)
 

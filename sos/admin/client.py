@@ -4,19 +4,27 @@ from __future__ import annotations
 
 import http.client
 import json
-import time
+import secrets
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final
 
-from sos.admin.proof import SIGNATURE_HEADER, TIME_HEADER, sign
+from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
 from sos.config import Address
 from sos.errors import SosError
 
 _ANSWER_S_MAX: Final = 15.0
+_ANSWER_BYTES_MAX: Final = 16 * 1024 * 1024
+_WORDS_CHARS_MAX: Final = 400
+_RIGHT_ADDRESS: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
 
 
 class AdminUnreachable(SosError):
     """No answer from the admin listener."""
+
+
+class AdminRefused(SosError):
+    """An answer, but not the one that was asked for; asking again gives the same."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,6 +33,21 @@ class AdminAnswer:
 
     status: int
     body: Any
+
+    @property
+    def words(self) -> str:
+        """What it says, as one short line: it may come from anybody."""
+        said = self.body.get("error") if isinstance(self.body, dict) else self.body
+        return printable(" ".join(str(said)[:_WORDS_CHARS_MAX].split()))
+
+    def field(self, name: str) -> Any:  # noqa: ANN401 - JSON
+        """Of a document; None if it is not there."""
+        return self.body.get(name) if isinstance(self.body, dict) else None
+
+
+def printable(text: str) -> str:
+    """What others wrote, for a terminal: control characters as escapes."""
+    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
 
 
 def ask(
@@ -36,34 +59,95 @@ def ask(
     root_secret_key: str | None = None,
     timeout_s: float = _ANSWER_S_MAX,
 ) -> AdminAnswer:
-    """One request. Raises: AdminUnreachable."""
+    """One request; with ``root_secret_key`` a proved one (``proof``). Raises: AdminUnreachable, AdminRefused."""
     payload = b"" if body is None else json.dumps(body).encode()
-    headers = {"Content-Type": "application/json"}
-    if root_secret_key is not None:
-        now = int(time.time())
-        headers[TIME_HEADER] = str(now)
-        headers[SIGNATURE_HEADER] = sign(
-            root_secret_key, method=method, path=path, time_s=now, body=payload
+    with closing(_Connection(address, timeout_s)) as connection:
+        if root_secret_key is None:
+            return _answer(*connection.ask(method, path, payload, {}))
+        proof = Proof.of(
+            root_secret_key,
+            challenge=connection.challenge(),
+            nonce=secrets.token_hex(RANDOM_BYTES),
+            method=method,
+            path=path,
+            body=payload,
         )
-    connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout_s)
-    try:
-        connection.request(method, path, body=payload, headers=headers)
-        response = connection.getresponse()
-        text = response.read(16 * 1024 * 1024)
-    except (OSError, http.client.HTTPException) as error:
-        reason = getattr(error, "strerror", None) or type(error).__name__
-        if isinstance(error, TimeoutError):
-            reason = f"nothing came within {timeout_s:.0f} s"
-        raise AdminUnreachable(
-            f"no answer from the admin listener at {address}: {reason}"
-        ) from error
-    finally:
-        connection.close()
-    if text.startswith(b"<?xml"):
-        raise AdminUnreachable(
-            f"{address} is an S3 port: give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
+        status, text = connection.ask(method, path, payload, proof.headers)
+    opened = proof.unseal(text) if status == 200 else text
+    if opened is None:
+        raise AdminRefused(
+            f"what answers at {address} is no node of this cluster: {_RIGHT_ADDRESS}"
         )
+    return _answer(status, opened)
+
+
+def ask_document(
+    address: Address,
+    method: str,
+    path: str,
+    *,
+    body: dict[str, Any] | None = None,
+    root_secret_key: str | None = None,
+    has: str | None = None,
+) -> dict[str, Any]:
+    """The JSON of a success. ``has``: a field by which the answer of a node is known, where nothing proves it.
+
+    Raises: AdminUnreachable, AdminRefused.
+    """
+    answer = ask(address, method, path, body=body, root_secret_key=root_secret_key)
+    if answer.status != 200:
+        raise AdminRefused(f"the node at {address} answered {answer.status}: {answer.words}")
+    if not isinstance(answer.body, dict) or (has is not None and has not in answer.body):
+        raise AdminRefused(f"what answers at {address} is no node: {_RIGHT_ADDRESS}")
+    return answer.body
+
+
+class _Connection:
+    def __init__(self, address: Address, timeout_s: float) -> None:
+        self._address = address
+        self._timeout_s = timeout_s
+        self._http = http.client.HTTPConnection(address.host, address.port, timeout=timeout_s)
+
+    def ask(
+        self, method: str, path: str, payload: bytes, headers: dict[str, str]
+    ) -> tuple[int, bytes]:
+        """Status and body. Raises: AdminUnreachable."""
+        try:
+            self._http.request(
+                method, path, body=payload, headers={"Content-Type": "application/json", **headers}
+            )
+            response = self._http.getresponse()
+            text = response.read(_ANSWER_BYTES_MAX)
+        except (OSError, http.client.HTTPException) as error:
+            reason = getattr(error, "strerror", None) or type(error).__name__
+            if isinstance(error, TimeoutError):
+                reason = f"nothing came within {self._timeout_s:.0f} s"
+            raise AdminUnreachable(
+                f"no answer from the admin listener at {self._address}: {reason}"
+            ) from error
+        if text.startswith(b"<?xml"):
+            raise AdminUnreachable(f"{self._address} is an S3 port: {_RIGHT_ADDRESS}")
+        return response.status, text
+
+    def challenge(self) -> str:
+        """Raises: AdminUnreachable, AdminRefused."""
+        answer = _answer(*self.ask("GET", CHALLENGE_PATH, b"", {}))
+        challenge = answer.field("challenge")
+        if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
+            return challenge
+        # Its kind of proof is never given: anybody could ask for one so, and use it.
+        if answer.field("error") == "no such route":
+            raise AdminRefused(
+                f"the node at {self._address} runs an older release: ask one that is upgraded, or use the `sos` of that release"
+            )
+        raise AdminRefused(f"what answers at {self._address} is no node: {_RIGHT_ADDRESS}")
+
+    def close(self) -> None:
+        self._http.close()
+
+
+def _answer(status: int, text: bytes) -> AdminAnswer:
     try:
-        return AdminAnswer(status=response.status, body=json.loads(text))
-    except ValueError:
-        return AdminAnswer(status=response.status, body=text.decode(errors="replace"))
+        return AdminAnswer(status=status, body=json.loads(text))
+    except (ValueError, RecursionError):
+        return AdminAnswer(status=status, body=text.decode(errors="replace"))

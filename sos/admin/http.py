@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import Final
 
 from sos.crowds import places
+from sos.limits import LISTEN_BACKLOG
 from sos.telemetry import log
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
@@ -20,6 +21,7 @@ _BODY_BYTES_MAX: Final = 64 * 1024
 _LENGTH_DIGITS_MAX: Final = 19  # int() refuses thousands of them with an error of its own
 _REQUEST_S_MAX: Final = 10.0  # for a body to come, and for an answer to be taken
 _IDLE_S_MAX: Final = 60.0
+_APART_S: Final = 0.004  # two requests, of whomever: Raft shares this loop
 _CONNECTIONS_MAX: Final = 64
 _CONNECTIONS_SHARE: Final = 8  # of the core's descriptors
 
@@ -58,7 +60,7 @@ class _State:
     """What is known of the running connections."""
 
     tasks: set[asyncio.Task[None]] = field(default_factory=set)
-    reading: dict[asyncio.StreamWriter, None] = field(default_factory=dict)  # the longest first
+    waiting: dict[asyncio.StreamWriter, None] = field(default_factory=dict)  # the longest first
     is_closing: bool = False
 
 
@@ -69,10 +71,12 @@ class HttpServer:
         self._handler = handler
         self._listener = listener
         self._state = _State()
+        self._turn = asyncio.Lock()
+        self._next_turn_s = 0.0
 
     async def start(self) -> None:
         self._server = await asyncio.start_server(
-            self._connected, sock=self._listener, limit=_HEAD_BYTES_MAX
+            self._connected, sock=self._listener, limit=_HEAD_BYTES_MAX, backlog=LISTEN_BACKLOG
         )
 
     async def close(self) -> None:
@@ -106,10 +110,10 @@ class HttpServer:
             writer.transport.abort()  # ``close`` would wait for a client that reads nothing
 
     def _make_room(self) -> bool:
-        """Whoever has not sent a request for the longest time gives way: silent clients must not lock probes out."""
-        oldest = next(iter(self._state.reading), None)
+        """Whoever was not served for the longest time gives way: neither silent nor greedy clients lock probes out."""
+        oldest = next(iter(self._state.waiting), None)
         if oldest is not None:
-            del self._state.reading[oldest]
+            del self._state.waiting[oldest]
             oldest.transport.abort()
         return oldest is not None
 
@@ -130,17 +134,26 @@ class HttpServer:
                 writer.write(_encode(response, is_open=is_open, is_head=request.method == "HEAD"))
             async with asyncio.timeout(_REQUEST_S_MAX):
                 await writer.drain()
-            # Pipelined requests wait for nothing else, and Raft shares this loop.
-            await asyncio.sleep(0)
 
     async def _next_request(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> Request:
-        self._state.reading[writer] = None
+        self._state.waiting[writer] = None
         try:
-            return await _read_request(reader)
+            request = await _read_request(reader)
+            await self._wait_for_turn(writer)
         finally:
-            self._state.reading.pop(writer, None)
+            self._state.waiting.pop(writer, None)
+        return request
+
+    async def _wait_for_turn(self, writer: asyncio.StreamWriter) -> None:
+        """Raises: ConnectionError: it gave way meanwhile."""
+        loop = asyncio.get_running_loop()
+        async with self._turn:
+            if writer.is_closing():
+                raise ConnectionAbortedError
+            await asyncio.sleep(self._next_turn_s - loop.time())
+            self._next_turn_s = loop.time() + _APART_S
 
 
 async def _read_request(reader: asyncio.StreamReader) -> Request:

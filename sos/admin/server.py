@@ -1,13 +1,12 @@
 """Routes of the admin listener, in the core's loop.
 
-`/healthz`, `/readyz`, `/status`, `/metrics` and `GET /scrub` tell no secret and need no proof; the listener is on
-loopback unless a person says otherwise. `POST /scrub`, `POST /member`, `/keys` and `/accounts` need the root secret key: the
-request carries an HMAC of method, path, time and body under it (``proof.sign``), at most five minutes old.
+`/healthz`, `/readyz`, `/status`, `/metrics` and `GET /scrub` (which names damaged objects) tell no key and need no proof; the
+listener is on loopback unless a person says otherwise. `POST /scrub`, `POST /member`, `/keys` and `/accounts` need the root
+secret key (``proof``).
 """
 
 from __future__ import annotations
 
-import hmac
 import json
 import re
 import socket
@@ -15,14 +14,17 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, Protocol
 
 from sos.admin.http import HttpServer, Request, Response
-from sos.admin.proof import SIGNATURE_HEADER, TIME_HEADER, sign
-from sos.clock import Clock
+from sos.admin.proof import CHALLENGE_HEADER, CHALLENGE_PATH, SIGNATURE_HEADER, Challenges
+from sos.clock import Clock, IdSource
 from sos.errors import OutcomeUnknown, Unavailable
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
-_AGE_S_MAX: Final = 300
 _NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
-_NOT_PROVED: Final = "not signed with the root secret key, or at a time that this node's clock says is over 5 minutes away"
+_NOT_PROVED: Final = "not signed with the root secret key, or its challenge is used up"
+_OLDER_CLIENT: Final = (
+    "this `sos` is of an older release than the node: use the one that the node runs"
+)
+_SEALED_TYPE: Final = "application/octet-stream"
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -113,9 +115,11 @@ class AdminHandler(Protocol):
 class AdminServer:
     """Serves the routes on an inherited socket."""
 
-    def __init__(self, handler: AdminHandler, *, listener: socket.socket, clock: Clock) -> None:
+    def __init__(
+        self, handler: AdminHandler, *, listener: socket.socket, clock: Clock, ids: IdSource
+    ) -> None:
         self._handler = handler
-        self._clock = clock
+        self._challenges = Challenges(clock, ids)
         self._server = HttpServer(self._serve, listener=listener)
 
     async def start(self) -> None:
@@ -136,12 +140,9 @@ class AdminServer:
 
     async def _route(self, request: Request) -> Response:
         method, path = request.method, request.path
-        if path.startswith(("/keys", "/accounts")):
-            return await self._keys(request)
-        if path == "/member" and method == "POST":
-            return await self._change_members(request)
-        if path == "/scrub" and method == "POST":
-            return self._start_scrub(request)
+        is_change = method == "POST" and path in ("/member", "/scrub")
+        if is_change or path.startswith(("/keys", "/accounts")):
+            return await self._proved(request)
         if method not in ("GET", "HEAD"):
             return _json(405, {"error": "only GET"})
         if path == "/healthz":
@@ -158,99 +159,78 @@ class AdminServer:
             return Response(status=200, body=body, content_type=_PROMETHEUS_TYPE)
         if path == "/scrub":
             return _json(200, {"nodes": self._handler.scrub_states()})
+        if path == CHALLENGE_PATH:
+            return _json(200, {"challenge": self._challenges.new()})
         return _json(404, {"error": "no such route"})
 
-    async def _change_members(self, request: Request) -> Response:
-        if not self._is_proved(request):
-            return _json(403, {"error": _NOT_PROVED})
+    async def _proved(self, request: Request) -> Response:
+        """Raises: _NoCluster: this node starts, perhaps without its data, and cannot tell yet."""
+        secret, headers = self._handler.root_secret_key(), request.headers
+        if secret is None:
+            raise _NoCluster
+        proof = self._challenges.proof_of(
+            secret, method=request.method, path=request.path, headers=headers, body=request.body
+        )
+        if proof is None:
+            is_older = SIGNATURE_HEADER in headers and CHALLENGE_HEADER not in headers
+            return _json(403, {"error": _OLDER_CLIENT if is_older else _NOT_PROVED})
         try:
-            answer = await self._handler.change_members(json.loads(request.body))
+            response = await self._carry_out(request, _document(request.body))
         except ValueError as error:
             return _json(400, {"error": str(error)})
+        if response.status != 200:
+            return response
+        return Response(status=200, body=proof.seal(response.body), content_type=_SEALED_TYPE)
+
+    async def _carry_out(self, request: Request, document: dict[str, Any]) -> Response:
+        """Raises: ValueError with one line on what is wrong."""
+        if request.path == "/scrub":
+            return self._start_scrub()
+        if request.path != "/member":
+            return await self._keys((request.method, request.path), document)
+        answer = await self._handler.change_members(document)
         if answer is None:
             raise _NoCluster
         return _json(200, answer)
 
-    def _start_scrub(self, request: Request) -> Response:
-        if not self._is_proved(request):
-            return _json(403, {"error": _NOT_PROVED})
+    def _start_scrub(self) -> Response:
         started = self._handler.start_scrub()
         if started is None:
             raise Unavailable("the cluster is not formed yet")
         return _json(200, {"request": started})
 
-    async def _keys(self, request: Request) -> Response:
-        if not self._is_proved(request):
-            return _json(403, {"error": _NOT_PROVED})
+    async def _keys(self, route: tuple[str, str], document: dict[str, Any]) -> Response:
         keys = self._handler.access_keys()
         if keys is None:
             raise Unavailable("the cluster is not formed yet")
-        route = (request.method, request.path)
         if route == ("GET", "/accounts"):
             rows = await keys.list_accounts()
             return _json(200, {"accounts": [asdict(row) for row in rows]})
         if route == ("POST", "/accounts"):
-            try:
-                return _json(200, asdict(await keys.create_account(_account_name(request.body))))
-            except ValueError as error:
-                return _json(400, {"error": str(error)})
+            return _json(200, asdict(await keys.create_account(_account_name(document))))
         if route == ("GET", "/keys"):
             return _json(200, {"keys": [_shown(row) for row in await keys.list_keys()]})
         if route == ("POST", "/keys"):
-            try:
-                access, secret = await keys.create(_limits(json.loads(request.body)))
-            except ValueError as error:
-                return _json(400, {"error": str(error)})
+            access, secret = await keys.create(_limits(document))
             return _json(200, {"access_key": access, "secret_key": secret})
         if route == ("POST", "/keys/rotate"):
-            return await self._rotate(keys, request.body)
+            return await self._rotate(keys, _access_key(document), document.get("revoke", False))
         if route == ("POST", "/keys/revoke"):
-            return await self._revoke(keys, request.body)
+            return await self._revoke(keys, _access_key(document))
         return _json(404, {"error": "no such route"})
 
-    async def _rotate(self, keys: Keys, body: bytes) -> Response:
-        try:
-            document = json.loads(body)
-            access_key, revoke = document["access_key"], document.get("revoke", False)
-        except (ValueError, KeyError, TypeError, AttributeError):
-            access_key, revoke = None, False
-        if not isinstance(access_key, str) or not isinstance(revoke, bool):
-            return _json(400, {"error": "access_key is missing"})
+    async def _rotate(self, keys: Keys, access_key: str, revoke: object) -> Response:
+        if not isinstance(revoke, bool):
+            raise ValueError("revoke is true or false")
         made = await keys.rotate(access_key, revoke=revoke)
         if made is None:
             return _json(404, {"error": f"no such access key that can be rotated: {access_key}"})
         return _json(200, {"access_key": made[0], "secret_key": made[1]})
 
-    async def _revoke(self, keys: Keys, body: bytes) -> Response:
-        try:
-            access_key = json.loads(body)["access_key"]
-        except (ValueError, KeyError, TypeError):
-            access_key = None
-        if not isinstance(access_key, str):
-            return _json(400, {"error": "access_key is missing"})
+    async def _revoke(self, keys: Keys, access_key: str) -> Response:
         if not await keys.revoke(access_key):
             return _json(404, {"error": f"no such access key: {access_key}"})
         return _json(200, {"access_key": access_key})
-
-    def _is_proved(self, request: Request) -> bool:
-        """Raises: _NoCluster: this node starts, perhaps without its data, and cannot tell yet."""
-        secret = self._handler.root_secret_key()
-        if secret is None:
-            raise _NoCluster
-        stamp = request.headers.get(TIME_HEADER.lower(), "")
-        proof = request.headers.get(SIGNATURE_HEADER.lower(), "")
-        if not stamp.isascii() or not stamp.isdigit() or len(stamp) > 12:
-            return False
-        if abs(self._clock.wall_ms() / 1000 - int(stamp)) > _AGE_S_MAX:
-            return False
-        expected = sign(
-            secret,
-            method=request.method,
-            path=request.path,
-            time_s=int(stamp),
-            body=request.body,
-        )
-        return hmac.compare_digest(expected.encode(), proof.encode("utf-8", "replace"))
 
 
 _NAME_CHARS_MAX: Final = 64
@@ -267,10 +247,28 @@ def _shown(row: KeyRow) -> dict[str, Any]:
     return shown
 
 
-def _limits(document: object) -> KeyLimits:
+def _document(body: bytes) -> dict[str, Any]:
     """Raises: ValueError with one line on what is wrong."""
+    try:
+        document = json.loads(body or b"{}")
+        json.dumps(document, ensure_ascii=False).encode()  # half a surrogate pair is no text
+    except (ValueError, RecursionError):
+        document = None
     if not isinstance(document, dict):
-        raise ValueError("not a JSON object")
+        raise ValueError("not a JSON object with texts in UTF-8")
+    return document
+
+
+def _access_key(document: dict[str, Any]) -> str:
+    """Raises: ValueError with one line on what is wrong."""
+    access_key = document.get("access_key")
+    if not isinstance(access_key, str):
+        raise ValueError("access_key is missing")
+    return access_key
+
+
+def _limits(document: dict[str, Any]) -> KeyLimits:
+    """Raises: ValueError with one line on what is wrong."""
     known = {"name", "read_only", "buckets", "prefixes", "account"}
     if unknown := sorted(document.keys() - known):
         raise ValueError(f"unknown: {', '.join(unknown)}")
@@ -291,10 +289,9 @@ def _limits(document: object) -> KeyLimits:
     )
 
 
-def _account_name(body: bytes) -> str:
+def _account_name(document: dict[str, Any]) -> str:
     """Raises: ValueError with one line on what is wrong."""
-    document = json.loads(body)
-    name = document.get("name") if isinstance(document, dict) else None
+    name = document.get("name")
     if not isinstance(name, str) or not _ACCOUNT_NAME.fullmatch(name):
         raise ValueError(f"an account's name has 1 to {_NAME_CHARS_MAX} of A-Z, a-z, 0-9, . _ -")
     return name

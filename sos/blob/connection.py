@@ -35,6 +35,9 @@ _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one be
 _STRANGER_BUFFER_BYTES: Final = (
     FRAME_HEAD.size + HEAD_BYTES_MAX
 )  # until the other side proved itself
+_UNREAD_OF_STRANGER_MAX: Final = (
+    2  # frames: its hello and its proof; cutting empty ones costs a second for each MiB
+)
 _BUFFER_BYTES: Final = 32 * KIB
 _RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP slows the sender
 _SENDING_BYTES_MAX: Final = 1 * MIB
@@ -152,6 +155,8 @@ class Connection(asyncio.BufferedProtocol):
             raise WireError("not a frame of the blob protocol")
         if not self._trusted and kind > Frame.REFUSED:
             raise WireError("a request before the handshake")
+        if not self._trusted and len(self._received) >= _UNREAD_OF_STRANGER_MAX:
+            raise WireError("frames out of turn")
 
     def _take(self, kind: int, payload: memoryview) -> None:
         self._received.append((kind, payload))

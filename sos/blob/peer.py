@@ -44,7 +44,7 @@ from sos.checksum import crc64nvme
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.crowds import giving_way, places
 from sos.errors import Corruption, DiskFull, FatalStop, Unavailable
-from sos.limits import BLOCK_BYTES, GIB, PEER_DEAD_S
+from sos.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.telemetry import Seldom, log
 
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
@@ -129,7 +129,9 @@ class PeerServer:
     async def start(self, listener: socket.socket) -> None:
         """Serve connections of ``listener``, which the supervisor opened and keeps."""
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(self._connected, sock=listener)
+        self._server = await loop.create_server(
+            self._connected, sock=listener, backlog=LISTEN_BACKLOG
+        )
 
     async def close(self) -> None:
         """Stop listening, end all exchanges; bodies under way are dropped."""

@@ -7,11 +7,12 @@ from typing import Any
 
 import click
 from rich.console import Console
+from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import ask
+from sos.admin.client import ask_document, printable
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import admin_option, fail
+from sos.cli.options import admin_option
 from sos.config import Address
 from sos.s3.target import is_bucket_name
 
@@ -38,7 +39,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
         kind = "root" if row["root"] else "user"
         state = "enabled" if row["enabled"] else "revoked"
         names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-        table.add_row(*names, kind, state, _may(row))
+        table.add_row(*(escape(printable(cell)) for cell in (*names, kind, state, _may(row))))
     Console().print(table)
 
 
@@ -122,8 +123,4 @@ def ask_node(
     admin: Address, data: str | None, method: str, path: str, body: dict[str, Any] | None
 ) -> dict[str, Any]:
     """What a node answers to a request that the root secret key proves; anything but a success ends the command."""
-    answer = ask(admin, method, path, body=body, root_secret_key=root_secret(data))
-    if answer.status != 200 or not isinstance(answer.body, dict):
-        text = answer.body.get("error") if isinstance(answer.body, dict) else answer.body
-        fail(f"the node at {admin} answered {answer.status}: {text}")
-    return answer.body
+    return ask_document(admin, method, path, body=body, root_secret_key=root_secret(data))

@@ -196,7 +196,7 @@ def _change(
 
 
 def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any] | None:
-    """What the node says now; None: nothing. Raises: CommandFailed."""
+    """What the node says now; None: nothing. Raises: CommandFailed, AdminRefused."""
     try:
         answer = ask(
             admin, "POST", "/member", body=document, root_secret_key=secret, timeout_s=_ANSWER_S_MAX
@@ -204,7 +204,7 @@ def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any
     except AdminUnreachable:
         return None
     if not isinstance(answer.body, dict):
-        fail(f"the node at {admin} answered {answer.status}: {answer.body}")
+        fail(f"the node at {admin} answered {answer.status}: {answer.words}")
     if answer.status == 503:
         needs_person = answer.body.get("needs_person", False)
         state = "waiting" if needs_person else "unknown"

@@ -11,7 +11,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, ask
+from sos.admin.client import AdminUnreachable, ask_document, printable
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
@@ -49,27 +49,21 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
                 if row.get("last_unreadable"):
                     console.print(_unreadable(row), soft_wrap=True, markup=False)
         return
-    answer = ask(admin, "POST", "/scrub", body={}, root_secret_key=root_secret(data))
-    if answer.status != 200 or not isinstance(answer.body, dict):
-        text = answer.body.get("error") if isinstance(answer.body, dict) else answer.body
-        fail(f"the node at {admin} answered {answer.status}: {text}")
-    rows = _follow(console, admin, answer.body["request"])
-    problems = _problems(rows, answer.body["request"])
+    begun = ask_document(admin, "POST", "/scrub", body={}, root_secret_key=root_secret(data))
+    rows = _follow(console, admin, begun["request"])
+    problems = _problems(rows, begun["request"])
     if as_json:
         click.echo(json.dumps({"nodes": rows, "problems": problems}, indent=2))
     else:
         _show(console, rows)
         for problem in problems:
-            console.print(problem, soft_wrap=True, markup=False)
+            console.print(printable(problem), soft_wrap=True, markup=False)
     if problems:
         raise SystemExit(1)
 
 
 def _rows(admin: Address) -> list[dict[str, Any]]:
-    answer = ask(admin, "GET", "/scrub")
-    if answer.status != 200 or not isinstance(answer.body, dict):
-        fail(f"the node at {admin} answered {answer.status}: {answer.body}")
-    rows: list[dict[str, Any]] = answer.body["nodes"]
+    rows: list[dict[str, Any]] = ask_document(admin, "GET", "/scrub", has="nodes")["nodes"]
     return rows
 
 
@@ -178,7 +172,7 @@ def _show(console: Console, rows: list[dict[str, Any]]) -> None:
         names = sorted({name for row in rows for name in row.get(field, ())})
         if names:
             text = f"{what} damaged on all members: {', '.join(names)}"
-            console.print(text, soft_wrap=True, markup=False)
+            console.print(printable(text), soft_wrap=True, markup=False)
 
 
 def _read(row: dict[str, Any]) -> str:

@@ -13,8 +13,8 @@ from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
-from sos.admin.client import AdminUnreachable, ask
-from sos.cli.options import admin_option, fail
+from sos.admin.client import AdminUnreachable, ask_document
+from sos.cli.options import admin_option
 from sos.config import Address
 
 _MIB: Final = 1 << 20
@@ -44,11 +44,8 @@ def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
 
 
 def fetch(admin: Address) -> dict[str, Any]:
-    """The JSON of /status. Raises: AdminUnreachable, CommandFailed."""
-    answer = ask(admin, "GET", "/status")
-    if answer.status != 200 or not isinstance(answer.body, dict):
-        fail(f"the node at {admin} answered {answer.status}: {answer.body}")
-    return answer.body
+    """The JSON of /status. Raises: AdminUnreachable, AdminRefused."""
+    return ask_document(admin, "GET", "/status", has="cluster_id")
 
 
 def show(body: dict[str, Any]) -> None:

@@ -14,6 +14,7 @@ from sos.link.server import Connection
 from sos.telemetry import Metrics, render
 
 _GATEWAY_S_MAX: Final = 1.0  # a gateway that is slower is left out of this scrape
+_REST_S: Final = 0.1  # between two scrapes: one takes up to 15 ms of the loop of Raft
 
 
 class CoreMetrics:
@@ -22,6 +23,9 @@ class CoreMetrics:
     def __init__(self) -> None:
         self._metrics = Metrics()
         self._count = 0
+        self._scraping = asyncio.Lock()
+        self._page, self._page_of = b"", 0  # the last one, and of which scrape
+        self._next_s = 0.0
         self._waiting: dict[tuple[int, Connection], asyncio.Future[list[Any]]] = {}
 
     def observe(self, member: Member) -> None:
@@ -138,8 +142,18 @@ class CoreMetrics:
             lambda: _file_bytes(member.data / "journal"),
         )  # fmt: skip
 
-    async def scrape(self, gateways: Iterable[Connection]) -> bytes:
-        """The whole node in Prometheus' text format."""
+    async def scrape(self, gateways: Callable[[], Iterable[Connection]]) -> bytes:
+        """The whole node in Prometheus' text format, as it was at some moment after this call. Who ask together share one page."""
+        loop, asked_after = asyncio.get_running_loop(), self._count
+        async with self._scraping:
+            if self._page_of <= asked_after:
+                await asyncio.sleep(self._next_s - loop.time())
+                self._page = await self._scrape(gateways())
+                self._page_of = self._count
+                self._next_s = loop.time() + _REST_S
+            return self._page
+
+    async def _scrape(self, gateways: Iterable[Connection]) -> bytes:
         self._count += 1
         scrape = self._count
         loop = asyncio.get_running_loop()

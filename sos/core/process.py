@@ -109,7 +109,9 @@ class CoreProcess:
             # join what it says it belongs to, and wait there for a leader that none of them can be.
             self._journal = start.open_log(config, self._directory, disk=self._disk)
         self._make_transport()
-        admin = AdminServer(self, listener=self._inheritance.sockets["admin"], clock=self._clock)
+        admin = AdminServer(
+            self, listener=self._inheritance.sockets["admin"], clock=self._clock, ids=self._ids
+        )
         await admin.start()
         starting = loop.create_task(self._become_member())
         stopping = loop.create_task(self._stopped.wait())
@@ -436,7 +438,7 @@ class CoreProcess:
         return told + self._link_troubles()
 
     async def scrape(self) -> bytes:
-        return await self.metrics.scrape(self._link.connections)
+        return await self.metrics.scrape(lambda: self._link.connections)
 
     def root_secret_key(self) -> str | None:
         return None if self._member is None else self._member.record.root_secret_key

@@ -15,8 +15,7 @@ import struct
 from collections.abc import Callable
 from typing import Final
 
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-
+from sos.cipher import ChaCha20Poly1305
 from sos.limits import FRAME_BYTES_MAX, KIB, MIB
 
 CHANNEL_PING: Final = 0

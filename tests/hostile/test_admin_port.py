@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from sos.admin.http import HttpServer, Request, Response
+from sos.core.metrics import CoreMetrics
 from tests.integration.cluster import free_ports
 
 
@@ -122,6 +123,44 @@ def test_pipelined_requests_leave_the_loop_to_others() -> None:
                 return client.recv(1 << 20).count(b"200 OK")
 
     assert asyncio.run(scenario()) < 10
+
+
+def test_greedy_clients_lock_nobody_out() -> None:
+    """Faults 85: each has its next request waiting, so none is ever silent."""
+
+    async def scenario() -> bytes:
+        async with _served() as (port, _, _, release):
+            release.set()
+            greedy = [await asyncio.open_connection("127.0.0.1", port) for _ in range(64)]
+            for _, one in greedy:
+                one.write(b"GET /x HTTP/1.1\r\n\r\n" * 2000)
+            await greedy[-1][0].readline()
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"GET /probe HTTP/1.0\r\n\r\n")
+            answer = await asyncio.wait_for(reader.read(), 10)
+            for _, one in (*greedy, (reader, writer)):
+                one.close()
+        return answer
+
+    assert asyncio.run(scenario()).endswith(b"/probe")
+
+
+def test_who_ask_for_metrics_together_share_one_fresh_page() -> None:
+    """P18: 60 strangers had a page made for each, in the loop of Raft, and the leader was deposed."""
+
+    async def scenario() -> None:
+        metrics, begun = CoreMetrics(), []
+
+        def gateways() -> tuple[()]:
+            begun.append(True)
+            return ()
+
+        await asyncio.gather(*(metrics.scrape(gateways) for _ in range(60)))
+        assert len(begun) == 1
+        await metrics.scrape(gateways)
+        assert len(begun) == 2
+
+    asyncio.run(scenario())
 
 
 def test_a_client_that_reads_nothing_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -447,6 +447,22 @@ def test_garbage_from_strangers(tmp_path: Path, garbage: bytes) -> None:
     run(tmp_path, 2, test)
 
 
+def test_a_strangers_empty_frames_are_not_all_cut() -> None:
+    """Fault 86: a MiB of them took a gateway a second, before its handshake saw the first."""
+
+    async def frames_taken() -> int:
+        connection, flood = Connection(), struct.pack(">BI", Frame.HELLO, 0) * 1000
+        connection.get_buffer(-1)[: len(flood)] = flood
+        connection.buffer_updated(len(flood))
+        count = 0
+        while connection.has_frame:
+            await connection.read_frame()
+            count += 1
+        return count
+
+    assert asyncio.run(frames_taken()) <= 2
+
+
 async def _reaches(node: Node, other: Node) -> bool:
     try:
         await node.peers.ping(other.address)

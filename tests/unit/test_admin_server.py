@@ -1,35 +1,218 @@
-"""What the admin listener answers, without its socket."""
+"""The admin listener and its client: what a proof is good for, and what comes of asking the wrong server."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import socket
-from typing import cast
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final, TypeVar, cast
 
 import pytest
+from click.testing import CliRunner, Result
 
-from sos.admin.http import Request
-from sos.admin.server import AdminHandler, AdminServer
-from sos.clock import ManualClock
+from sos.admin.client import AdminRefused, ask, ask_document
+from sos.admin.http import Handler, HttpServer, Request, Response
+from sos.admin.proof import CHALLENGE_PATH
+from sos.admin.server import AdminHandler, AdminServer, KeyLimits, KeyRow
+from sos.cli.commands import sos
+from sos.clock import ManualClock, SystemIds
+from sos.config import Address
+
+T = TypeVar("T")
+_ROOT: Final = "the root secret key"
+_NEW: Final = "a new secret key"
+_HOSTILE: Final = "x\x1bc[/tmp]\nall is fine"
 
 
-class Starting:
-    """A core that does not belong to a cluster yet, or not again."""
+class Core:
+    """As much of one as these routes ask."""
+
+    def __init__(self, secret: str | None) -> None:
+        self._secret = secret
+        self.made: list[KeyLimits] = []
 
     def root_secret_key(self) -> str | None:
-        return None
+        return self._secret
+
+    def access_keys(self) -> Core:
+        return self
+
+    async def create(self, limits: KeyLimits) -> tuple[str, str]:
+        self.made.append(limits)
+        return "SOSNEW", _NEW
+
+    async def list_keys(self) -> list[KeyRow]:
+        return [KeyRow(access_key="SOSNEW", root=False, enabled=True, prefixes=(_HOSTILE,))]
+
+    def scrub_states(self) -> list[dict[str, Any]]:
+        return [{"name": "n1", "age_s": None, "damaged_objects": [_HOSTILE]}]
+
+
+class Node:
+    """An admin listener without its socket, and all that passed it."""
+
+    def __init__(self, secret: str | None = _ROOT) -> None:
+        self.core, self.clock = Core(secret), ManualClock()
+        self.passed: list[tuple[Request, Response]] = []
+        with socket.socket() as unused:
+            self._server = AdminServer(
+                cast(AdminHandler, self.core), listener=unused, clock=self.clock, ids=SystemIds()
+            )
+
+    async def serve(self, request: Request) -> Response:
+        self.passed.append((request, await self._server._serve(request)))
+        return self.passed[-1][1]
+
+    def answer(self, request: Request) -> Response:
+        return asyncio.run(self.serve(request))
+
+
+def _at(handler: Handler, client: Callable[[Address], T]) -> T:
+    """What ``client`` makes of a port behind which ``handler`` answers."""
+
+    async def scenario() -> T:
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = Address(host="127.0.0.1", port=listener.getsockname()[1])
+        server = HttpServer(handler, listener=listener)
+        await server.start()
+        try:
+            return await asyncio.to_thread(client, address)
+        finally:
+            await server.close()
+
+    return asyncio.run(scenario())
+
+
+def _create(address: Address) -> dict[str, Any]:
+    return ask_document(address, "POST", "/keys", body={"name": "ci"}, root_secret_key=_ROOT)
+
+
+def _always(status: int, body: bytes) -> Handler:
+    async def handler(_: Request) -> Response:
+        return Response(status=status, body=body)
+
+    return handler
+
+
+def _held_back(node: Node) -> Request:
+    """A proved request that somebody in between kept for later."""
+    held: list[Request] = []
+
+    async def between(request: Request) -> Response:
+        if request.path == CHALLENGE_PATH:
+            return await node.serve(request)
+        held.append(request)
+        return Response(status=503, body=b"")
+
+    with pytest.raises(AdminRefused):
+        _at(between, _create)
+    return held[0]
 
 
 @pytest.mark.parametrize("path", ["/member", "/scrub", "/keys"])
 def test_a_node_that_does_not_know_the_root_key_yet_is_asked_again(path: str) -> None:
     """Issue 5.2: a change goes on although the node that was asked lost its disk; 403 would end the command."""
-    with socket.socket() as unused:
-        server = AdminServer(
-            cast(AdminHandler, Starting()), listener=unused, clock=ManualClock(wall_ms=0)
-        )
-        request = Request(method="POST", path=path, headers={}, body=b"{}")
-        answer = asyncio.run(server._serve(request))
+    answer = _at(Node(None).serve, lambda at: ask(at, "POST", path, root_secret_key=_ROOT))
+
     assert answer.status == 503
-    assert b"does not belong to a cluster yet" in answer.body
-    assert json.loads(answer.body)["needs_person"]
+    assert "does not belong to a cluster yet" in answer.words
+    assert answer.field("needs_person")
+
+
+def test_who_records_a_request_gets_no_key() -> None:
+    """Neither from its answer, nor by sending it again, to that node or another."""
+    node, other = Node(), Node()
+
+    assert _at(node.serve, _create)["secret_key"] == _NEW
+
+    request, answer = node.passed[-1]
+    assert _NEW.encode() not in answer.body
+    assert node.answer(request).status == other.answer(request).status == 403
+    assert (len(node.core.made), other.core.made) == (1, [])
+
+
+@pytest.mark.parametrize(("held_s", "status"), [(29, 200), (31, 403)])
+def test_a_request_cannot_be_kept_for_later(held_s: int, status: int) -> None:
+    node = Node()
+    request = _held_back(node)
+    node.clock.advance(held_s)
+
+    assert node.answer(request).status == status
+
+
+@pytest.mark.parametrize("change", [{"body": b"{}"}, {"path": "/accounts"}, {"method": "GET"}])
+def test_a_changed_request_proves_nothing_and_uses_up_nothing(change: dict[str, Any]) -> None:
+    node = Node()
+    request = _held_back(node)
+
+    assert node.answer(replace(request, **change)).status == 403
+    assert node.answer(request).status == 200
+
+
+def test_a_recorded_answer_passes_for_no_other() -> None:
+    """Else an impostor says "revoked" of a key that is not."""
+    node = Node()
+    _at(node.serve, _create)
+    answers = (answer for _, answer in node.passed)
+
+    async def impostor(_: Request) -> Response:
+        return next(answers)
+
+    with pytest.raises(AdminRefused, match="is no node of this cluster"):
+        _at(impostor, _create)
+
+
+def test_releases_that_prove_in_different_ways_say_so() -> None:
+    with pytest.raises(AdminRefused, match="runs an older release"):
+        _at(_always(404, b'{"error": "no such route"}'), _create)
+
+    headers = {"x-sos-time": "1760000000", "x-sos-signature": "00" * 32}
+    answer = Node().answer(Request(method="GET", path="/keys", headers=headers, body=b""))
+    assert answer.status == 403
+    assert "older release than the node" in json.loads(answer.body)["error"]
+
+
+def test_what_is_no_text_is_refused() -> None:
+    """A shell hands over any bytes."""
+    body = {"prefixes": ["\udcff"]}
+    node = Node()
+
+    answer = _at(node.serve, lambda at: ask(at, "POST", "/keys", body=body, root_secret_key=_ROOT))
+
+    assert (answer.status, node.core.made) == (400, [])
+
+
+def _command(handler: Handler, words: str) -> Result:
+    environment = {"SOS_ROOT_SECRET_KEY": _ROOT}
+    return _at(
+        handler,
+        lambda at: CliRunner().invoke(sos, [*words.split(), "--admin", str(at)], env=environment),
+    )
+
+
+@pytest.mark.parametrize("words", ["key list", "scrub"])
+def test_what_clients_wrote_does_not_steer_the_terminal(words: str) -> None:
+    result = _command(Node().serve, words)
+
+    assert result.exit_code == 0, result.exception
+    assert r"x\x1bc[/tmp]\nall" in result.stdout
+
+
+@pytest.mark.parametrize(
+    "words", ["status", "doctor", "scrub", "member list", "member remove n1", "key revoke SOSX"]
+)
+@pytest.mark.parametrize(
+    ("status", "body"),
+    [(200, b'{"status": "ok"}'), (200, b"[" * 100_000), (404, b"<html>\n\x1bc" * 10_000)],
+    ids=["JSON", "deep", "page"],
+)
+def test_another_server_at_the_address_is_one_short_line(
+    words: str, status: int, body: bytes
+) -> None:
+    error = _command(_always(status, body), words).exception
+
+    assert isinstance(error, AdminRefused)
+    assert str(error).isprintable()
+    assert len(str(error)) < 1000

@@ -95,6 +95,7 @@ def test_ctrl_c_while_modules_load_is_no_traceback(module: str) -> None:
         (["serve", "--data", "x", "--name", "n4", "--join", "a"], "expected HOST:PORT"),
         (["status", "--admin", "127.0.0.1:1"], "no answer from the admin listener"),
         (["status", "--admin", "nonsense"], "expected HOST:PORT"),
+        (["status", "--admin", "a..b:1"], "expected HOST:PORT"),
         (["key", "list", "--data", "/nonexistent"], "cannot be read"),
         (["key", "create", "--bucket", "My_Bucket"], "no bucket can have this name"),
         (["key", "list"], "root secret key is needed"),

@@ -81,7 +81,7 @@ DOORS: dict[str, frozenset[str]] = {
     "pysyncobj": frozenset({"sos.raft.engine"}),
     "msgpack": frozenset({"sos.packing"}),
     "awscrt": frozenset({"sos.checksum"}),
-    "cryptography": frozenset({"sos.raft.frames"}),
+    "cryptography": frozenset({"sos.cipher"}),
     "lxml": frozenset({"sos.s3.xml"}),
     "prometheus_client": frozenset({"sos.telemetry"}),
     "uvloop": frozenset({"sos.core.__main__", "sos.gateway"}),
@@ -100,6 +100,7 @@ CLOCK_PROTOCOLS = frozenset({"Clock", "IdSource"})
 PURE = frozenset(
     {
         *("sos.limits", "sos.errors", "sos.packing", "sos.checksum", "sos.settings", "sos.values"),
+        "sos.cipher",
         "sos.levels",
         "sos.blob.stride",
         "sos.catalog.model",
@@ -186,9 +187,7 @@ PURE = frozenset(
     }
 )
 # Where the wall clock is read: the source itself, log lines, and the command line as a client.
-WALL_CLOCK = frozenset(
-    {"sos.clock", "sos.telemetry", "sos.admin.client", "sos.cli.presign", "sos.prove.client"}
-)
+WALL_CLOCK = frozenset({"sos.clock", "sos.telemetry", "sos.cli.presign", "sos.prove.client"})
 PURE_PACKAGES = ("sos.catalog.rules",)
 
 

@@ -68,6 +68,20 @@ def test_what_strangers_cause_is_logged_once_a_minute(capsys: pytest.CaptureFixt
     assert remotes == ["10.0.0.9", "10.0.0.8", "10.0.0.9"]
 
 
+def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture[str]) -> None:
+    """A kind may hold a stranger's words."""
+    clock = ManualClock()
+    seldom = Seldom(clock)
+
+    for number in range(5000):
+        seldom.warning("peer.refused", f"refused: {number}")
+    assert len(capsys.readouterr().err.splitlines()) == 256
+
+    clock.advance(61)
+    seldom.warning("peer.refused", "wrong key")
+    assert len(capsys.readouterr().err.splitlines()) == 1
+
+
 def test_a_log_that_nobody_reads_stops_nothing() -> None:
     """A closed stderr must not end a node."""
     stream = io.StringIO()

@@ -306,7 +306,11 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.streams.give(sock, await self.streams.connect(self, f"{address[0]}:{address[1]}"))
 
     async def create_server(  # type: ignore[override]
-        self, protocol_factory: Callable[[], asyncio.BaseProtocol], *, sock: Listener
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        *,
+        sock: Listener,
+        backlog: int = 0,
     ) -> SimServer:
         def accept() -> None:
             while sock.backlog:
