@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import Protocol, TypeAlias
 
@@ -60,6 +60,7 @@ class Log(Protocol):
     def term_at(self, index: int, /) -> int: ...
     def read_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]: ...
     def add(self, command: bytes, idx: int, term: int) -> None: ...
+    def has_blocks_for(self, commands: Iterable[bytes]) -> bool: ...
     def sync(self) -> None: ...
     def reset_to(self, entries: list[Entry]) -> None: ...
     def hold_from(self, index: int | None) -> None: ...
@@ -173,8 +174,8 @@ class RaftSettings:
     apply_bytes_max: int = RAFT_BATCH_BYTES
     held_bytes_max: int = 64 * MIB  # written by one commit while more entries are waiting
     apply_gather_s: float = 0.0  # so long applied entries may wait for more to share a commit
-    # Free bytes below which a node takes no entries, and neither votes nor hears of a new term: whatever needs the
-    # disk waits for space instead of ending the process. 0: it is never asked.
+    # Free bytes below which a node takes no entries but a term's first, and neither votes nor hears of a new term: whatever
+    # needs the disk waits for space instead of ending the process. 0: it is never asked.
     entry_room_bytes: int = 0
     vote_room_bytes: int = 0
     uncommitted_entries_max: int = (

@@ -62,6 +62,35 @@ class Following:
                 assert_never(verdict)
         self._candidacy.heard_leader()
 
+    def on_append_when_full(self, peer: NodeId, message: m.Append, *, spare_bytes: int) -> None:
+        """Take what needs no room, and the beginning of a term as far as the journal has its blocks already.
+
+        No read passes until a leader has committed an entry of its own term (Raft dissertation 6.4): with a majority full,
+        a change of leaders would end all reads. ``spare_bytes``: for a file system that copies on write.
+        """
+        log = self._log
+        match judge_append(log, self._core.commit_index(), message):
+            case Matched():
+                is_taken = True
+            case Rejected():
+                is_taken = self._is_term_waiting(message)
+            case Fresh(cuts=False, skip=skip) if self._is_term_waiting(message):
+                commands = message.commands[skip:]
+                is_taken = log.has_blocks_for(commands) and sum(map(len, commands)) <= spare_bytes
+            case _:
+                is_taken = False
+        if is_taken:
+            self.on_append(peer, message)
+        else:
+            self.only_hear(peer, message.term)
+
+    def _is_term_waiting(self, message: m.Append) -> bool:
+        """Whether that leader has committed nothing of its term, and nothing that this log lacks."""
+        log, committed = self._log, message.commit_index
+        if committed > log.last_index:
+            return False
+        return committed < log.first_index or log.term_at(committed) < message.term
+
     def only_hear(self, peer: NodeId, term: int) -> None:
         """A leader's append that there is no room for: a sign of life, answered by one.
 

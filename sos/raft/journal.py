@@ -8,6 +8,7 @@ index on it supersedes the ones before, so no crash can bring an overwritten ent
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from contextlib import ExitStack, nullcontext, suppress
 from typing import Final, overload
 
@@ -269,6 +270,10 @@ class FileJournal:
         while self._recent_bytes > self._cache_bytes_max and self._recent_from < self._store.stop:
             self._forget_recent(self._recent_from)
             self._recent_from += 1
+
+    def has_blocks_for(self, commands: Iterable[bytes]) -> bool:
+        """Whether entries of ``commands`` can be added and synced without a new segment."""
+        return self._store.fits([*(entry[0] for entry in self._pending), *commands])
 
     def hold_from(self, index: int | None) -> None:
         """Keep the entries from ``index`` on while a snapshot of that index is being served."""

@@ -97,6 +97,11 @@ class SegmentStore:
             del pending[:done]
         self._failed = False
 
+    def fits(self, commands: list[bytes]) -> bool:
+        """Whether ``write`` would put them all into the segment that is there."""
+        tail, needed = self._tail, sum(RECORD_BYTES + len(command) for command in commands)
+        return tail is not None and needed <= tail.allocated_bytes - tail.used_bytes
+
     def cut(self, stop: int) -> None:
         """Entries from ``stop`` on are gone; on disk with the next ``write``."""
         assert self.first < stop < self.stop

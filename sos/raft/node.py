@@ -513,7 +513,10 @@ class RaftNode:
             case m.App():
                 self.on_app(peer, message.payload)
                 return
-            case m.Append() | m.NeedSnapshot() if not self._has_entry_room():
+            case m.Append() if not self._has_entry_room():
+                spare_bytes = self.room_bytes() - self._settings.vote_room_bytes
+                self._following.on_append_when_full(peer, message, spare_bytes=spare_bytes)
+            case m.NeedSnapshot() if not self._has_entry_room():
                 self._following.only_hear(peer, message.term)
             case m.Append():
                 self._following.on_append(peer, message)

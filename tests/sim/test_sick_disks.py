@@ -27,6 +27,7 @@ from tests.sim.nodes.machine import SYNC_S, Machine
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 16_000
 _LOW_BYTES: Final = 512 * KIB
+_FULL_BYTES: Final = 200 * KIB
 _STALLED_S: Final = (0.2, 0.2)
 
 
@@ -144,6 +145,28 @@ def test_below_the_reserve_only_new_writes_are_refused(
     for run.asked in machines:
         _put_s(run, f"after-{run.asked.name}")
     assert [machine.life for machine in machines] == lives
+
+
+@pytest.mark.parametrize("full", [2, 3])
+@pytest.mark.parametrize("who", ["leader", "follower"])
+def test_reads_outlast_a_restart_while_a_majority_is_full(
+    run: Run, free_bytes: dict[str, int], who: str, full: int
+) -> None:
+    """Scenario 38: no read passes before a leader has committed an entry of its term, and that needs a full member."""
+    cluster, (leader, *others) = run.cluster, run.roles()
+    free_bytes |= {machine.name: _FULL_BYTES for machine in (*others, leader)[:full]}
+    run.asked = leader
+    run.delete("nothing")  # a leader with room has this entry alone
+
+    restarted = leader if who == "leader" else others[0]
+    restarted.kill()
+    restarted.start()
+    cluster.world.run_for(5.0)
+
+    for run.asked in (leader, *others):
+        assert run.ask(partial(_read, "before")) == run.stored["before"]
+    free_bytes.clear()
+    run.check_everywhere()
 
 
 def _store_small(run: Run, *, kept: int) -> None:
