@@ -326,6 +326,8 @@ async def open_gateway(
         link=link,
         courtesy=courtesy,
         metrics=metrics,
+        self_id=state.node,
+        on_missed=notices.missed,
     )
     BundleServer(files, pace=courtesy.take, lull=courtesy.lull).serve(peer_server)
     puller.serve(peer_server)

@@ -18,7 +18,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "No node knows a leader: nothing is written or read"
-          action: "Bring back a majority of the nodes and their network; never wipe a directory."
+          action: "Bring back a majority of the nodes, their network and room on their disks; never wipe a directory."
       - alert: SosMemberUnreachable
         expr: min by (member) (sos_member_reachable) == 0
         for: 1m
@@ -33,18 +33,19 @@ groups:
         annotations:
           summary: "{{ $labels.member }} is not in sync for 15 minutes: it lacks acknowledged writes, or is leaving"
           action: "sos status shows what it owes; look for resync.blob.failed in the log of the leader and of that node."
+      # Each node's own word, not the leader's table: full disks may be why nobody leads.
       - alert: SosDiskLow
-        expr: max by (member) (sos_member_disk_low) == 1
+        expr: sos_disk_low == 1
         for: 10s
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.member }} is below its disk reserve: new writes are refused"
+          summary: "{{ $labels.instance }} is below its disk reserve: new writes are refused"
           action: "Delete objects (in a bucket with versions: versions) or enlarge the disk; writes come back by themselves."
       - alert: SosDiskFull
-        expr: max by (member) (sos_member_disk_full) == 1
+        expr: sos_disk_full == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.member }} has no room left: it takes no log entries"
+          summary: "{{ $labels.instance }} has no room left: it takes no log entries"
           action: "Free space on that file system; docs/operations.md, Disks."
       - alert: SosDiskSlow
         expr: histogram_quantile(0.5, sum by (le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
@@ -79,6 +80,14 @@ groups:
         annotations:
           summary: "No member within reach has {{ $value }} blobs: their objects cannot be read"
           action: "Start the members that are away with their data directories, never with empty ones; sos doctor."
+      - alert: SosWarnings
+        # Catalogs that differ, a file that was removed under its node, replicas that cannot be read, a quarantine, ...
+        expr: sos_warnings > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} warns of something that only a person can end"
+          action: "sos doctor on that node says what to do."
       - alert: SosElections
         expr: delta(max(sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}

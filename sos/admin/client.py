@@ -13,7 +13,7 @@ from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
 from sos.config import Address
 from sos.errors import SosError
 
-_ANSWER_S_MAX: Final = 15.0
+ANSWER_S_MAX: Final = 15.0
 _ANSWER_BYTES_MAX: Final = 16 * 1024 * 1024
 _WORDS_CHARS_MAX: Final = 400
 _RIGHT_ADDRESS: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
@@ -57,7 +57,7 @@ def ask(
     *,
     body: dict[str, Any] | None = None,
     root_secret_key: str | None = None,
-    timeout_s: float = _ANSWER_S_MAX,
+    timeout_s: float = ANSWER_S_MAX,
 ) -> AdminAnswer:
     """One request; with ``root_secret_key`` a proved one (``proof``). Raises: AdminUnreachable, AdminRefused."""
     payload = b"" if body is None else json.dumps(body).encode()
@@ -89,12 +89,15 @@ def ask_document(
     body: dict[str, Any] | None = None,
     root_secret_key: str | None = None,
     has: str | None = None,
+    timeout_s: float = ANSWER_S_MAX,
 ) -> dict[str, Any]:
     """The JSON of a success. ``has``: a field by which the answer of a node is known, where nothing proves it.
 
     Raises: AdminUnreachable, AdminRefused.
     """
-    answer = ask(address, method, path, body=body, root_secret_key=root_secret_key)
+    answer = ask(
+        address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
+    )
     if answer.status != 200:
         raise AdminRefused(f"the node at {address} answered {answer.status}: {answer.words}")
     if not isinstance(answer.body, dict) or (has is not None and has not in answer.body):

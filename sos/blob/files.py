@@ -94,6 +94,7 @@ class BlobFiles:
             begun=self._begun,
         )
         self._scanned: list[_SortedIds] | None = None  # by directory
+        self._synced: dict[str, int] = {}  # by directory: the hash of ids that a scan made durable
         self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)  # that began before it
 
     def _claim_temporary_directory(self) -> Lock:
@@ -339,9 +340,19 @@ class BlobFiles:
     def _scan(self, name: str) -> _SortedIds:
         """The ids of one directory. They are spread by their last byte: any directory may contribute to a page."""
         path = f"{self._directory}/{name}"
-        self._sync_names(path)
-        found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
-        return _SortedIds(b"".join(sorted(blob_id for blob_id in found if blob_id is not None)))
+        try:
+            found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
+        except OSError:
+            self._sync_names(
+                path
+            )  # a directory that is gone ends the process, one that cannot be read does not
+            raise
+        joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
+        # On a disk that stalls, 256 syncs take longer than the leader waits: a second attempt has few left.
+        if joined and self._synced.get(name) != hash(joined):
+            self._sync_names(path)
+            self._synced[name] = hash(joined)
+        return _SortedIds(joined)
 
     # --- start, space, end ------------------------------------------------------------------------
     async def remove_leftovers(self) -> int:

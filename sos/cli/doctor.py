@@ -123,6 +123,10 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
         )
         return
     impossible = status.get("quorum_impossible")
+    full = ", ".join(row["name"] for row in status["members"] if row.get("disk_full"))
+    make_room = (
+        f"first make room on {full}, for a full disk is enough for that; else: " if full else ""
+    )
     if impossible:
         yield Finding(
             severity=Severity.BROKEN,
@@ -133,14 +137,14 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.BROKEN,
             what="there is no leader",
-            do="it takes about a second to elect one; if it stays, the nodes do not reach each other's node "
+            do=f"{make_room}it takes about a second to elect one; if it stays, the nodes do not reach each other's node "
             "ports: look at their logs for transport.dial.failed",
         )
     elif not status["ready"]:
         yield Finding(
             severity=Severity.BROKEN,
             what=f"{status['node']} does not serve requests, although the cluster has a leader",
-            do="it is starting, catching up, or its gateway died: look at its log; clients can use another node",
+            do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; clients can use another node",
         )
     # Told below, with what to do.
     away = tuple(
@@ -222,7 +226,7 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 what=f"{name} is leaving",
                 do=f"`sos member remove {name}` shows what that waits for; stop no node meanwhile",
             )
-        elif not row["in_sync"]:
+        elif not row["in_sync"] and status["leader"] is not None:  # only a leader knows
             first = "it gets no copies before its disk has room" if _lacks_room(row) else "wait"
             yield Finding(
                 severity=Severity.AT_RISK,
@@ -250,7 +254,7 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
         )
     if how is not None:
         return f"it runs, and waits for a majority of the others, for its directory is {how}"
-    start = "if it ended by itself, the last lines of its log say what to do; else start it again with its data directory"
+    start = "if it ended by itself, the last `error` in its log says why, and docs/operations.md, by its exit code, what to do; else start it again with its data directory"
     if status.get("quorum_impossible"):
         return f"{start}, never with an empty one: no majority is left to heal it"
     replace = f"`sos member replace {name} NEW=HOST:PORT`"
@@ -268,9 +272,11 @@ def _lacks_room(row: dict[str, Any]) -> bool:
 
 def _behind(row: dict[str, Any]) -> str:
     owed, eta = row["blobs_owed"], row["eta_s"]
+    rest = "" if eta is None else f", about {eta:.0f} s"
+    if now := row.get("resync"):
+        return f"{row['name']} is not in sync: it has got {now['blobs_done']} of about {now['blobs_total']} replicas{rest}"
     if owed is None:
         return f"{row['name']} is not in sync: what it lacks is not compared yet"
-    rest = "" if eta is None else f", about {eta:.0f} s"
     return f"{row['name']} is not in sync: {owed} replicas to get{rest}"
 
 

@@ -13,11 +13,12 @@ from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
-from sos.admin.client import AdminUnreachable, ask_document
+from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
 from sos.cli.options import admin_option
 from sos.config import Address
 
 _MIB: Final = 1 << 20
+_WATCHED_S_MAX: Final = 3.0  # so long a live view may show the table of a node that stands still
 _PIPE_WIDTH: Final = 140  # where the output is no terminal
 _WIDE_COLUMNS: Final = 110  # of a terminal that has room for the whole table
 
@@ -43,9 +44,9 @@ def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
         show(body)
 
 
-def fetch(admin: Address) -> dict[str, Any]:
+def fetch(admin: Address, *, timeout_s: float = ANSWER_S_MAX) -> dict[str, Any]:
     """The JSON of /status. Raises: AdminUnreachable, AdminRefused."""
-    return ask_document(admin, "GET", "/status", has="cluster_id")
+    return ask_document(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
 
 
 def show(body: dict[str, Any]) -> None:
@@ -79,7 +80,9 @@ def _is_narrow(console: Console) -> bool:
 def _now(admin: Address, console: Console) -> RenderableType:
     stamp = Text(time.strftime("%H:%M:%S"))
     try:
-        return Group(stamp, render(fetch(admin), is_narrow=_is_narrow(console)))
+        return Group(
+            stamp, render(fetch(admin, timeout_s=_WATCHED_S_MAX), is_narrow=_is_narrow(console))
+        )
     except AdminUnreachable as error:
         return Group(stamp, Text(str(error)))
 

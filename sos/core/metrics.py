@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from math import nan
 from pathlib import Path
 from typing import Any, Final
 
 from sos import __version__
 from sos.core.member import Member
-from sos.core.status import leaders_risk, leaders_rows
+from sos.core.status import all_warnings, leaders_risk, leaders_rows
 from sos.link.server import Connection
 from sos.telemetry import Metrics, render
 
@@ -28,8 +30,12 @@ class CoreMetrics:
         self._next_s = 0.0
         self._waiting: dict[tuple[int, Connection], asyncio.Future[list[Any]]] = {}
 
-    def observe(self, member: Member) -> None:
-        """Read the member's numbers when asked."""
+    def observe(self, member: Member, warnings: Callable[[], list[str]]) -> None:
+        """Read the member's numbers when asked. ``warnings``: those of its process, as for ``formed_status``."""
+        self._metrics.gauge(
+            "sos_warnings", "Warnings in the status of this node: `sos doctor` there tells them",
+            lambda: len(all_warnings(member, warnings())),
+        )  # fmt: skip
         self._observe_raft(member)
         self._observe_members(member)
         self._observe_risk(member)
@@ -73,7 +79,10 @@ class CoreMetrics:
                 if kept[0] != self._count:  # one table for all columns of a scrape
                     # Of two incarnations of a name the one that is a member counts: a series is written once.
                     rows = sorted(leaders_rows(member) or [], key=lambda row: bool(row["voter"]))
-                    kept = (self._count, list({row["name"]: row for row in rows}.values()))
+                    kept = (
+                        self._count,
+                        list({row["name"]: row | _left(row) for row in rows}.values()),
+                    )
                 told = [(r["name"], r.get(field)) for r in kept[1]]  # an older leader tells less
                 return [((name,), float(value)) for name, value in told if value is not None]
 
@@ -84,6 +93,8 @@ class CoreMetrics:
         column("sos_member_applied_index", "applied_index", "Log index it applied")
         column("sos_member_blobs_owed", "blobs_owed", "Replicas it still has to get")
         column("sos_member_bytes_owed", "bytes_owed", "Bytes of these replicas")
+        column("sos_member_resync_blobs_left", "blobs_left", "Of its running resync; an estimate")
+        column("sos_member_resync_bytes_left", "bytes_left", "Bytes of these blobs")
         column("sos_member_eta_seconds", "eta_s", "Rest of its running resync at the present rate")
         column("sos_member_disk_low", "disk_low", "1: below its disk reserve")
         column(
@@ -182,12 +193,23 @@ class CoreMetrics:
             self._waiting.pop(key).cancel()
 
 
+def _left(row: dict[str, Any]) -> dict[str, int]:
+    """What a member owes is not known before its comparison has ended, and that copies as it goes."""
+    now = row.get("resync")
+    if not now:
+        return {}
+    return {
+        f"{what}_left": now[f"{what}_total"] - now[f"{what}_done"] for what in ("blobs", "bytes")
+    }
+
+
 def _file_bytes(directory: Path) -> float:
-    """What the files below a directory occupy; one that goes meanwhile counts for nothing."""
+    """What the files below a directory occupy; one that goes meanwhile counts for nothing. NaN: they cannot be listed."""
     total = 0
-    for path in directory.rglob("*"):
-        try:
-            total += path.stat().st_blocks * 512
-        except FileNotFoundError:
-            continue
+    try:
+        for path in directory.rglob("*"):
+            with suppress(FileNotFoundError):
+                total += path.stat().st_blocks * 512
+    except OSError:  # for want of descriptors, when the other numbers are needed most
+        return nan
     return float(total)

@@ -191,7 +191,7 @@ class CoreProcess:
             stop=self.stop_now,
         )
         self._waiting = ()
-        self.metrics.observe(member)
+        self.metrics.observe(member, self._warnings)
         self.keys = AccessKeys(member, ids=self._ids, clock=self._clock)
         self._later_epochs = LaterEpochs(
             member,

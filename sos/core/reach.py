@@ -78,8 +78,8 @@ class Reach:
     def warnings(self) -> list[str]:
         """One for each member that does not answer."""
         return [
-            f"the leader cannot reach the blob port of {one.name}, {one.blob_address} ({probe.trouble}): open that port; "
-            "until then that member gets no body above 16 KiB"
+            f"the leader cannot reach the blob port of {one.name}, {one.blob_address} ({probe.trouble}): open that port, "
+            "unless it is the leader that lacks descriptors or memory; until then that member gets no body above 16 KiB"
             for one, probe in self._of_members.items()
             if probe.failures >= _FAILURES_MIN
         ]

@@ -50,15 +50,21 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         },
         **counters,
         "damaged_blobs": member.scrubs.damaged_blobs,
-        "warnings": [
-            *(warnings + _member_warnings(member)),
-            *member.snapshots.warnings(),
-            *_digest_warnings(member.rounds.differing),
-            *_damage_warnings(member.scrubs.damaged_blobs),
-            *_unreadable_warnings(member),
-            *_gone_warnings(member),
-        ],
+        "warnings": all_warnings(member, warnings),
     }
+
+
+def all_warnings(member: Member, of_process: list[str]) -> list[str]:
+    """What a person has to know or do."""
+    return [
+        *of_process,
+        *_member_warnings(member),
+        *member.snapshots.warnings(),
+        *_digest_warnings(member.rounds.differing),
+        *_damage_warnings(member.scrubs.damaged_blobs),
+        *_unreadable_warnings(member),
+        *_gone_warnings(member),
+    ]
 
 
 def _digest_warnings(differing: dict[NodeId, int]) -> list[str]:

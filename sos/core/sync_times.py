@@ -12,6 +12,7 @@ from sos.disk import Disk, SystemDisk, SystemFile
 
 _KEPT: Final = 8  # one hiccup is not a slow disk, four of eight are
 _KEPT_S: Final = 10.0  # an idle journal says nothing of the disk as it is now
+_SELDOM_S: Final = 60.0  # for syncs that are too seldom, or too long, to be enough in that time
 _SAMPLES_MIN: Final = 3
 
 
@@ -32,8 +33,12 @@ class SyncTimes:
 
     def typical_s(self) -> float | None:
         """The median of the last syncs; None when too few were made of late to tell."""
-        since = self.clock.monotonic() - _KEPT_S
-        recent = [seconds for at, seconds in self._recent if at >= since]
+        now = self.clock.monotonic()
+        recent = [seconds for at, seconds in self._recent if now - at <= _KEPT_S]
+        if len(recent) < _SAMPLES_MIN:
+            recent = [seconds for at, seconds in self._recent if now - at <= _SELDOM_S][
+                -_SAMPLES_MIN:
+            ]
         return median(recent) if len(recent) >= _SAMPLES_MIN else None
 
 

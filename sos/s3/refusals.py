@@ -41,7 +41,9 @@ def unavailable_error(error: Unavailable) -> S3Error:
     """What a client is told of ``error``: why, but nothing of the inside."""
     match error:
         case QueueFull():
-            return SlowDown()
+            return SlowDown(
+                message="Too many changes wait for the leader, or its disk is full. Nothing was changed. Please reduce your request rate."
+            )
         case NoMajority():
             return SlowDown(
                 message="No majority of the cluster's nodes answers. Nothing was changed. Please try again."

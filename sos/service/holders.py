@@ -65,7 +65,7 @@ class HolderNotices:
         self._files = files
         self._losses = metrics.counter(
             "sos_replicas_lost",
-            "Times that a read or the scrub found a replica of this node bad or missing.",
+            "Times that a read, the scrub or a comparison found a replica of this node bad or missing.",
         )
         self._late: dict[NodeId, list[BlobId]] = {}  # of other members
         self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
@@ -85,6 +85,11 @@ class HolderNotices:
         self._losses.add()
         self._keep(blob, False)
         self._schedule()
+
+    def missed(self, blob: BlobId) -> None:
+        """A comparison found this node without its copy of ``blob``, and it is here again."""
+        self._losses.add()
+        log.warning("resync.replica.was_lost", blob=blob.hex())
 
     def _keep(self, blob: BlobId, is_here: bool) -> None:
         if len(self._own) >= _KEPT_MAX and blob not in self._own:

@@ -124,7 +124,12 @@ class Puller:
         link: ReportingLink,
         courtesy: Courtesy,
         metrics: Metrics,
+        self_id: NodeId,
+        on_missed: Callable[[BlobId], None],
     ) -> None:
+        """``on_missed``: a copy came of a blob that the catalog counted here already."""
+        self._self_id = self_id
+        self._on_missed = on_missed
         self._access = access
         self._members = members
         self._files = files
@@ -219,15 +224,14 @@ class Puller:
         """Those of ``group`` that came in one bundle; the others must be pulled one by one."""
         if not group.sources or len(group.blobs) == 1:
             return frozenset()
-        sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
         async with self._slots_of_bundles:
             copied = await self._bundles.pull(
                 group.sources,
                 [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
                 pace=self._courtesy.take,
             )
-        self._pulled_blobs.add(len(copied))
-        self._pulled_bytes.add(sum(sizes[blob] for blob in copied))
+        came = [named for named in group.blobs if named.record.blob in copied]
+        self._count(came, size_bytes=sum(record.size_bytes for record, _ in came))
         return copied
 
     async def _one(self, named: _Named, pulling: _Pulling) -> bool:
@@ -255,9 +259,15 @@ class Puller:
                 log.warning("resync.blob.failed", blob=record.blob.hex(), why=str(error))
                 return False
             if copied:
-                self._pulled_blobs.add()
-                self._pulled_bytes.add(copied)
+                self._count([named], size_bytes=copied)
             return True
+
+    def _count(self, copied: Sequence[_Named], *, size_bytes: int) -> None:
+        self._pulled_blobs.add(len(copied))
+        self._pulled_bytes.add(size_bytes)
+        for record, holders in copied:
+            if self._self_id in holders:
+                self._on_missed(record.blob)
 
     async def _tell(self, finished: list[Pulled]) -> list[Pulled] | None:
         """Report to the catalog what is true of ``finished`` now; None when that was not committed."""

@@ -49,12 +49,13 @@ class _Progress:
     """What the core is told while a resync runs.
 
     ``blobs_missing`` and ``bytes_missing``: of the first ``rows_seen`` of ``rows`` that are looked through, whose
-    blobs have ``row_bytes_seen`` of ``row_bytes``.
+    blobs have ``row_bytes_seen`` of ``row_bytes``. ``owed``: blobs and bytes that are known to be missing, while rows are left.
     """
 
     report: Report
     rows: int
     row_bytes: int
+    owed: tuple[int, int]
     rows_seen: int = 0
     row_bytes_seen: int = 0
     blobs_missing: int = 0
@@ -64,14 +65,17 @@ class _Progress:
     failed: int = 0
 
     def values(self) -> dict[str, Any]:
-        """The totals are estimates until all rows were seen: the rest lacks as much as the part before it."""
+        """The totals are estimates until all rows were seen: the rest lacks as much as the part before it.
+
+        Or all that is owed, if that is more: what a member missed while it was away lies in the last rows.
+        """
         rest = max(1.0, self.rows / max(1, self.rows_seen))
         rest_bytes = max(1.0, self.row_bytes / max(1, self.row_bytes_seen))
         return {
             "blobs_done": self.blobs_done,
-            "blobs_total": round(self.blobs_missing * rest),
+            "blobs_total": max(round(self.blobs_missing * rest), self.owed[0]),
             "bytes_done": self.bytes_done,
-            "bytes_total": round(self.bytes_missing * rest_bytes),
+            "bytes_total": max(round(self.bytes_missing * rest_bytes), self.owed[1]),
             "failed": self.failed,
         }
 
@@ -139,7 +143,7 @@ class Resync:
         )
         owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
         rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
-        progress = _Progress(report, rows=rows, row_bytes=row_bytes)
+        progress = _Progress(report, rows=rows, row_bytes=row_bytes, owed=owed if full else (0, 0))
         missing = self._compare(found[0], last, progress) if full else self._owed(node, progress)
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
@@ -219,6 +223,7 @@ class Resync:
                 if is_missing:
                     yield record.blob, record.size_bytes
             if len(page) < ROWS:
+                progress.owed = (0, 0)
                 return
             after = page[-1].blob
             await asyncio.sleep(_REST_S)

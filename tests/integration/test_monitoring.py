@@ -89,9 +89,10 @@ def test_a_file_that_was_removed_under_a_running_node_is_told(cluster: Cluster, 
     *older, file = sorted(node.data.glob(name))
     assert not older or file.suffix == ".seg"
     aside = file.rename(cluster.directory / file.name)
-    status = node.status()
+    status, warnings = node.status(), _samples(node, "sos_warnings")
     aside.rename(file)
 
+    assert (warnings, _samples(node, "sos_warnings")) == ([1], [0])
     assert status is not None
     assert [one for one in diagnose(status) if f"{file} is gone" in one.what]
 
@@ -145,6 +146,10 @@ def test_a_node_without_a_leader_tells_nothing_of_the_members(cluster: Cluster) 
 
     assert "\nsos_raft_has_leader{" in text
     assert "\nsos_member_" not in text
+    # Full disks may be why nobody leads.
+    rules = (DEPLOY / "alerts.yml").read_text()
+    for name in re.findall(r"alert: SosDisk\w+\n +expr: .*?(sos_\w+)", rules):
+        assert f"\n{name}{{" in text, name
     for node in others:
         cluster.start_node(node)
     cluster.wait_in_sync()

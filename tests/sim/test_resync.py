@@ -76,7 +76,7 @@ def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
     assert watching.member is not None
     assert watching.core is not None
     member, metrics, scraped = watching.member, CoreMetrics(), list[bytes]()
-    metrics.observe(member)
+    metrics.observe(member, list)
 
     def row() -> dict[str, Any]:
         rows = formed_status(member, is_ready=True, warnings=[])["members"]
@@ -97,6 +97,8 @@ def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
     assert shown["eta_s"] == pytest.approx(left_s, abs=0.06)
     sample = rf'sos_member_eta_seconds{{.*"{target.name}".*}} (\S+)'
     assert re.findall(sample, scraped[0].decode()) == [str(shown["eta_s"])]
+    (left,) = re.findall(sample.replace("eta_seconds", "resync_bytes_left"), scraped[0].decode())
+    assert float(left) == resync["bytes_total"] - resync["bytes_done"]
 
 
 def test_small_copies_share_the_syncs_of_their_directories(

@@ -628,6 +628,22 @@ def test_inventory(bed: Bed) -> None:
     assert bed.run(bed.files.inventory(max(ids), 4)) == []
 
 
+def test_an_inventory_syncs_only_directories_with_news(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 34: at half a second a sync, a member was never compared."""
+    for number in (1, 2):
+        bed.file(BlobId(bytes([number]) * 16)).touch()  # as by a sibling that died before its sync
+    synced: list[str] = []
+    monkeypatch.setattr(SystemDisk, "fsync_directory", lambda _, path: synced.append(path[-2:]))
+
+    bed.run(bed.files.inventory(None, 10))
+    bed.file(BlobId(bytes(15) + b"\x02")).touch()
+    bed.run(bed.files.inventory(None, 10))
+
+    assert synced == ["01", "02", "02"]
+
+
 def test_no_page_is_older_than_its_comparison(tmp_path: Path) -> None:
     """Design 10: a node's gateways take turns in answering, and one may still have what another comparison saw."""
     bed, sibling = Bed(tmp_path), Bed(tmp_path)

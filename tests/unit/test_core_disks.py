@@ -133,8 +133,21 @@ def test_sync_times_tell_the_median_of_the_last_moments() -> None:
     for _ in range(8):
         times.note(0.2)
     assert times.typical_s() == 0.2
-    clock.advance(11.0)
+    clock.advance(61.0)
     assert times.typical_s() is None
+
+
+@pytest.mark.parametrize(("sync_s", "rest_s"), [(6.0, 0.0), (0.2, 6.0)])
+def test_a_slow_disk_is_known_also_by_few_syncs(sync_s: float, rest_s: float) -> None:
+    """The very slowest was never named, nor that of a leader with little to do."""
+    clock = ManualClock()
+    times = SyncTimes(clock)
+    for seconds in (*[0.001] * 8, sync_s, sync_s):
+        clock.advance(seconds + rest_s)
+        times.note(seconds)
+    clock.advance(5.0)
+
+    assert times.typical_s() == sync_s
 
 
 def test_a_timed_disk_notes_every_sync_of_its_files(tmp_path: Path) -> None:

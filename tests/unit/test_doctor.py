@@ -58,6 +58,16 @@ def test_members_that_come_and_go_are_told_as_that() -> None:
     assert "`sos member remove n4`" in finding.do
 
 
+def test_a_full_node_that_hears_no_leader_blames_its_disk() -> None:
+    """Not the network, and not the others, of which it knows nothing."""
+    rows = [_row(name, in_sync=False, disk_full=name == "n1") for name in ("n1", "n2", "n3")]
+
+    no_leader, full = diagnose(_status(*rows, leader=None, ready=False))
+
+    assert no_leader.do.startswith("first make room on n1")
+    assert "n1 has no room left" in full.what
+
+
 def test_a_sound_cluster_has_no_finding() -> None:
     """No false alarm: an operator who is woken for nothing stops looking."""
     assert diagnose(_status()) == []
@@ -75,6 +85,7 @@ def test_a_sound_cluster_has_no_finding() -> None:
         (_status(*(_row(f"n{i}") for i in range(1, 5)), _row("n5", reachable=False)), Severity.AT_RISK, "1 more may fail", "start it"),
         (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=7, eta_s=12.0), _row("n3")), Severity.AT_RISK, "7 replicas to get, about 12 s", "wait"),
         (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None), _row("n3")), Severity.AT_RISK, "not compared yet", "wait"),
+        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None, eta_s=9.0, resync={"blobs_done": 4, "blobs_total": 60}), _row("n3")), Severity.AT_RISK, "4 of about 60 replicas, about 9 s", "wait"),
         (_status(_row("n1"), _row("n2", disk_low=True), _row("n3")), Severity.BROKEN, "n2 is below its disk reserve", "enlarge"),
         (_status(_row("n1"), _row("n2", disk_low=True, disk_full=True), _row("n3")), Severity.BROKEN, "n2 has no room left", "by hand"),
         (_status(_row("n1"), _row("n2", disk_old=True), _row("n3")), Severity.AT_RISK, "n2 runs on an older state", "stop none"),

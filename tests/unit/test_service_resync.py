@@ -260,6 +260,7 @@ class Bed:
         self.catalog, self.disk, self.metrics = FakeCatalog(), FakeDisk(), Metrics()
         self.leaders_view = LateView(self.catalog)
         access, members = cast(CatalogAccess, self.catalog), cast(MemberAddresses, Members())
+        self.missed: list[BlobId] = []
         self.puller = Puller(
             access=access,
             members=members,
@@ -269,6 +270,8 @@ class Bed:
             link=self.catalog,
             courtesy=Courtesy(SystemClock()),
             metrics=self.metrics,
+            self_id=N2,
+            on_missed=self.missed.append,
         )
         self.peers = Peers(self.disk, self.puller)
         self.progress: list[dict[str, Any]] = []
@@ -432,6 +435,31 @@ def test_the_total_is_told_from_the_start() -> None:
 
     for step in has_half.progress:
         assert abs(step["blobs_total"] - 2 * RESYNC_BATCH_BLOBS) <= 1
+
+
+def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
+    """It has all the old blobs: for most of its resync it was told that two seconds were left."""
+    bed, old = Bed(), 20 * RESYNC_BATCH_BLOBS
+    bed.catalog.name(*range(1, old), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+    bed.catalog.name(*range(old, old + 6 * RESYNC_BATCH_BLOBS))
+
+    bed.run()
+
+    assert {step["blobs_total"] for step in bed.progress} == {6 * RESYNC_BATCH_BLOBS}
+
+
+@pytest.mark.parametrize("size", [SIZE, 16 * MIB])
+def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
+    """A disk that loses files raised no alert, for they were made again before a scrub came by. Owed ones are no loss."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3, holders=(N1, N2), size=size)
+    bed.catalog.name(4, 5, size=size)
+    bed.disk.here = {blob(3)}
+
+    bed.run()
+
+    assert sorted(bed.missed) == [blob(1), blob(2)]
 
 
 @pytest.mark.parametrize("full", [True, False])
