@@ -176,7 +176,8 @@ class Seldom:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._written: dict[tuple[str, str], float] = {}
+        self._written: dict[tuple[str, str], float] = {}  # the oldest first
+        self._muted_at = -_SELDOM_S
 
     def warning(self, event: str, kind: str, /, **fields: object) -> None:
         now = self._clock.monotonic()
@@ -186,7 +187,10 @@ class Seldom:
         if len(self._written) >= _KINDS_MAX:
             oldest, at = next(iter(self._written.items()))
             if now - at < _SELDOM_S:
-                return  # somebody makes up kinds
+                if now - self._muted_at >= _SELDOM_S:  # somebody makes up kinds
+                    self._muted_at = now
+                    log.warning("log.muted", like=event, why="too many kinds within a minute")
+                return
             del self._written[oldest]
         self._written[event, kind] = now
         log.warning(event, **fields)

@@ -82,11 +82,12 @@ groups:
           action: "Start the members that are away with their data directories, never with empty ones; sos doctor."
       - alert: SosWarnings
         # Catalogs that differ, a file that was removed under its node, replicas that cannot be read, a quarantine, ...
-        expr: sos_warnings > 0
+        # A member that is away is a warning as well, and has an alert of its own.
+        expr: sos_warnings > 0 unless on() min(sos_member_reachable) == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} warns of something that only a person can end"
+          summary: "{{ $labels.instance }} has a warning for a person, if only to delete a quarantine"
           action: "sos doctor on that node says what to do."
       - alert: SosElections
         expr: delta(max(sos_raft_term{process="core"})[10m:15s]) > 5

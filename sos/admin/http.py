@@ -110,7 +110,7 @@ class HttpServer:
             writer.transport.abort()  # ``close`` would wait for a client that reads nothing
 
     def _make_room(self) -> bool:
-        """Whoever was not served for the longest time gives way: neither silent nor greedy clients lock probes out."""
+        """Whoever was not served for the longest time gives way: clients that only hold their places lock no probe out."""
         oldest = next(iter(self._state.waiting), None)
         if oldest is not None:
             del self._state.waiting[oldest]

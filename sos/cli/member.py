@@ -210,11 +210,11 @@ def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any
         state = "waiting" if needs_person else "unknown"
         return {
             "state": state,
-            "reason": answer.body.get("error", ""),
+            "reason": answer.words,
             "needs_person": needs_person,
         }
     if answer.status != 200:
-        fail(str(answer.body.get("error")), 2 if answer.status == 400 else 1)
+        fail(answer.words, 2 if answer.status == 400 else 1)
     return answer.body
 
 

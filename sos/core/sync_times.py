@@ -32,14 +32,13 @@ class SyncTimes:
         self.observe(seconds)
 
     def typical_s(self) -> float | None:
-        """The median of the last syncs; None when too few were made of late to tell."""
+        """The median of the last syncs, of seldom ones the fastest; None when too few were made of late to tell."""
         now = self.clock.monotonic()
         recent = [seconds for at, seconds in self._recent if now - at <= _KEPT_S]
-        if len(recent) < _SAMPLES_MIN:
-            recent = [seconds for at, seconds in self._recent if now - at <= _SELDOM_S][
-                -_SAMPLES_MIN:
-            ]
-        return median(recent) if len(recent) >= _SAMPLES_MIN else None
+        if len(recent) >= _SAMPLES_MIN:
+            return median(recent)
+        last = [seconds for at, seconds in self._recent if now - at <= _SELDOM_S][-_SAMPLES_MIN:]
+        return min(last) if len(last) == _SAMPLES_MIN else None
 
 
 class MeasuredDisk(Disk, Protocol):

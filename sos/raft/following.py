@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import assert_never
+from typing import Final, assert_never
 
 from sos.errors import MajorityForgot
 from sos.raft import messages as m
@@ -12,6 +12,8 @@ from sos.raft.candidacy import Candidacy
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
 from sos.raft.sanitize import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
+
+_NEAR_ENTRIES: Final = 1024  # a full member that lacks more would only use up its last room
 
 
 class Following:
@@ -32,6 +34,7 @@ class Following:
         self._candidacy = candidacy
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
+        self._given_up_term = 0  # of a leader whose entries there was no room for
         self._told_commit = 0  # what a leader committed, as far as our log is known to match
         self._verified = (0, 0)  # (term, index): our log matches that leader's up to here
 
@@ -73,23 +76,28 @@ class Following:
             case Matched():
                 is_taken = True
             case Rejected():
-                is_taken = self._is_term_waiting(message)
-            case Fresh(cuts=False, skip=skip) if self._is_term_waiting(message):
+                is_taken = self._lacks_beginning(message)
+            case Fresh(cuts=False, skip=skip) if self._lacks_beginning(message):
                 commands = message.commands[skip:]
                 is_taken = log.has_blocks_for(commands) and sum(map(len, commands)) <= spare_bytes
             case _:
                 is_taken = False
         if is_taken:
             self.on_append(peer, message)
-        else:
-            self.only_hear(peer, message.term)
+            return
+        if (
+            message.commands
+        ):  # else each refusal of a later part would have the leader send all again
+            self._given_up_term = max(self._given_up_term, message.term)
+        self.only_hear(peer, message.term)
 
-    def _is_term_waiting(self, message: m.Append) -> bool:
-        """Whether that leader has committed nothing of its term, and nothing that this log lacks."""
+    def _lacks_beginning(self, message: m.Append) -> bool:
+        """Whether this log is near that leader's, and lacks its first entry; or has it, and the leader may not know."""
         log, committed = self._log, message.commit_index
-        if committed > log.last_index:
+        if message.term <= self._given_up_term or committed - log.last_index > _NEAR_ENTRIES:
             return False
-        return committed < log.first_index or log.term_at(committed) < message.term
+        known = max(min(committed, log.last_index), log.first_index)
+        return log.term_at(known) < message.term
 
     def only_hear(self, peer: NodeId, term: int) -> None:
         """A leader's append that there is no room for: a sign of life, answered by one.

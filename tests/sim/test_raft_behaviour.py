@@ -856,6 +856,75 @@ def test_a_majority_without_room_keeps_its_leader() -> None:
     bed.settle()
 
 
+def _fill(host: Host) -> None:
+    """It has room for no segment, though for more than one holds."""
+    raft = _raft(host)
+    raft._settings = replace(raft._settings, entry_room_bytes=10**6, vote_room_bytes=10)
+    raft.room_bytes = lambda: 10**5
+
+
+def _segments(host: Host) -> list[str]:
+    return [name for name in host.disk.listing(JOURNAL) if name.endswith(".seg")]
+
+
+def test_a_full_member_begins_no_segment_for_a_new_term_and_asks_once() -> None:
+    """P19: that would end it. And the leader must not send what does not fit again and again."""
+    bed, leader, (full, away) = _ready()
+    away.kill()
+    _fill(full)
+    for _ in range(15):
+        bed.write(leader, padding=600)
+    bed.world.run_for(0.5)
+    segments, term = _segments(full), _raft(leader).term
+
+    leader.kill()
+    leader.start()
+    bed.world.run_for(5.0)
+    frames = bed.network.frames
+    bed.world.run_for(1.0)
+
+    assert bed.leader() is leader
+    assert _raft(leader).term > term
+    assert _segments(full) == segments
+    assert bed.network.frames - frames < 60, "heartbeats and their answers"
+
+
+@pytest.mark.parametrize(("missed", "follows"), [(3, True), (6, False)])
+def test_a_full_member_follows_into_a_new_term_only_from_near(
+    monkeypatch: pytest.MonkeyPatch, missed: int, follows: bool
+) -> None:
+    """Scenario 37: where the others go on, it keeps its last room."""
+    monkeypatch.setattr("sos.raft.following._NEAR_ENTRIES", 5)
+    bed, leader, (full, heir) = _ready()
+    _fill(full)
+    before = _raft(full)._log.last_index
+    for _ in range(missed):
+        bed.write(leader)
+        bed.world.run_for(0.2)
+
+    leader.run(lambda raft: raft.transfer_leadership(heir.name))
+    bed.world.run_for(2.0)
+
+    assert bed.leader() is heir
+    assert _raft(full)._log.last_index == (_raft(heir)._log.last_index if follows else before)
+
+
+def test_a_full_member_replaces_no_entry_for_a_new_term() -> None:
+    """P19: a cut begins a segment."""
+    bed, old, others = _ready()
+    bed.network.isolate(old.name)
+    bed.write(old)
+    assert bed.world.wait_for(lambda: bed.leader() in others, 5.0)
+    _fill(old)
+    segments = _segments(old)
+
+    bed.network.heal()
+    bed.world.run_for(3.0)
+
+    assert _raft(old).leader in [host.name for host in others]
+    assert _segments(old) == segments
+
+
 def test_a_leader_without_room_refuses_and_can_hand_over() -> None:
     """Scenario 38: what it refuses certainly has no effect; a chosen heir and nobody else takes over."""
     bed, leader, others = _ready()

@@ -169,6 +169,41 @@ def test_reads_outlast_a_restart_while_a_majority_is_full(
     run.check_everywhere()
 
 
+def test_reads_outlast_the_leader_of_disks_that_filled_one_by_one(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenario 38: the first of them lacks an entry that the others committed."""
+    cluster, (leader, second, first) = run.cluster, run.roles()
+    run.asked = leader
+    for machine in (first, second):
+        free_bytes[machine.name] = _FULL_BYTES
+        run.delete(f"after {machine.name}")
+        cluster.world.run_for(1.0)
+
+    cluster.heal(cluster.machines.keys() - {leader.name})
+    cluster.world.run_for(6.0)
+
+    for run.asked in (first, second):
+        assert run.ask(partial(_read, "before")) == run.stored["before"]
+
+
+def test_full_members_read_again_after_they_missed_an_election(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenario 38: each leader is away in turn, and the last election needs the first of them."""
+    cluster, machines = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys(cluster.machines, _FULL_BYTES)
+
+    for _ in range(2):
+        cluster.heal([one.name for one in machines if one is not cluster.leader()])
+        cluster.world.run_for(6.0)
+        cluster.heal()
+        cluster.world.run_for(8.0)
+
+        for run.asked in machines:
+            assert run.ask(partial(_read, "before")) == run.stored["before"]
+
+
 def _store_small(run: Run, *, kept: int) -> None:
     """A MiB of small objects for ``_delete_small``, and ``kept`` more."""
     for number in range(kept + 64):

@@ -145,7 +145,10 @@ def test_a_slow_disk_is_known_also_by_few_syncs(sync_s: float, rest_s: float) ->
     for seconds in (*[0.001] * 8, sync_s, sync_s):
         clock.advance(seconds + rest_s)
         times.note(seconds)
-    clock.advance(5.0)
+    clock.advance(11.0)
+    assert times.typical_s() == 0.001, "two are a stall that may have passed"
+
+    times.note(sync_s)
 
     assert times.typical_s() == sync_s
 

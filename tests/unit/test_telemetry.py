@@ -75,7 +75,8 @@ def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture
 
     for number in range(5000):
         seldom.warning("peer.refused", f"refused: {number}")
-    assert len(capsys.readouterr().err.splitlines()) == 256
+    events = [json.loads(line)["event"] for line in capsys.readouterr().err.splitlines()]
+    assert events == ["peer.refused"] * 256 + ["log.muted"]
 
     clock.advance(61)
     seldom.warning("peer.refused", "wrong key")
