@@ -37,7 +37,7 @@ class AdminAnswer:
     @property
     def words(self) -> str:
         """What it says, as one short line: it may come from anybody."""
-        said = self.body.get("error") if isinstance(self.body, dict) else self.body
+        said = self.field("error") or self.body
         return printable(" ".join(str(said)[:_WORDS_CHARS_MAX].split()))
 
     def field(self, name: str) -> Any:  # noqa: ANN401 - JSON

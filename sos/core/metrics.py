@@ -79,10 +79,8 @@ class CoreMetrics:
                 if kept[0] != self._count:  # one table for all columns of a scrape
                     # Of two incarnations of a name the one that is a member counts: a series is written once.
                     rows = sorted(leaders_rows(member) or [], key=lambda row: bool(row["voter"]))
-                    kept = (
-                        self._count,
-                        list({row["name"]: row | _left(row) for row in rows}.values()),
-                    )
+                    by_name = {row["name"]: row | _left(row) for row in rows}
+                    kept = (self._count, list(by_name.values()))
                 told = [(r["name"], r.get(field)) for r in kept[1]]  # an older leader tells less
                 return [((name,), float(value)) for name, value in told if value is not None]
 

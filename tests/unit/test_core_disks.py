@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import replace
+from math import isnan
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from sos.clock import ManualClock
 from sos.core.disk_watch import DiskWatch
 from sos.core.handover import DiskReport, HandOver, Successor
 from sos.core.messages import AppKind, AppRefused, check_disk, decode_app, encode_disk
+from sos.core.metrics import _file_bytes
 from sos.core.sync_times import SyncTimes, TimedDisk
 from sos.disk_sizes import sizes_for
 from sos.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
@@ -151,6 +154,19 @@ def test_a_slow_disk_is_known_also_by_few_syncs(sync_s: float, rest_s: float) ->
     times.note(sync_s)
 
     assert times.typical_s() == sync_s
+
+
+def test_a_size_that_cannot_be_read_costs_no_other_metric(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 44: without descriptors, `/metrics` was a traceback and no answer."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Path, "rglob", refuse)
+        assert isnan(_file_bytes(tmp_path))
 
 
 def test_a_timed_disk_notes_every_sync_of_its_files(tmp_path: Path) -> None:
