@@ -96,7 +96,7 @@ def main() -> int:
         except (Corruption, PackingError) as error:
             line["damage"] = str(error)
             damaged += 1
-        print(json.dumps(line, ensure_ascii=False))
+        print(json.dumps(line))
     return 1 if damaged else 0
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final
@@ -17,6 +17,7 @@ from sos.limits import LISTEN_BACKLOG
 from sos.telemetry import log
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
+_HEAD_LINES_MAX: Final = 100
 _BODY_BYTES_MAX: Final = 64 * 1024
 _LENGTH_DIGITS_MAX: Final = 19  # int() refuses thousands of them with an error of its own
 _REQUEST_S_MAX: Final = 10.0  # for a body to come, and for an answer to be taken
@@ -67,7 +68,11 @@ class _State:
 class HttpServer:
     """Serves ``handler`` on a listening socket."""
 
-    def __init__(self, handler: Handler, *, listener: socket.socket) -> None:
+    def __init__(
+        self, handler: Handler, *, listener: socket.socket, at_once: Collection[str] = ()
+    ) -> None:
+        """``at_once``: paths that cost next to nothing, and so wait for no turn."""
+        self._at_once = at_once
         self._handler = handler
         self._listener = listener
         self._state = _State()
@@ -141,7 +146,9 @@ class HttpServer:
         self._state.waiting[writer] = None
         try:
             request = await _read_request(reader)
-            await self._wait_for_turn(writer)
+            await (
+                asyncio.sleep(0) if request.path in self._at_once else self._wait_for_turn(writer)
+            )
         finally:
             self._state.waiting.pop(writer, None)
         return request
@@ -178,6 +185,8 @@ async def _read_request(reader: asyncio.StreamReader) -> Request:
 
 def _parse_head(head: bytes) -> tuple[str, str, dict[str, str]]:
     """Raises: BadRequest."""
+    if head.count(b"\n") > _HEAD_LINES_MAX:
+        raise BadRequest(431)
     try:
         lines = head.decode("ascii").split("\r\n")[:-2]
         method, target, version = lines[0].split(" ")

@@ -120,7 +120,7 @@ class AdminServer:
     ) -> None:
         self._handler = handler
         self._challenges = Challenges(clock, ids)
-        self._server = HttpServer(self._serve, listener=listener)
+        self._server = HttpServer(self._serve, listener=listener, at_once=("/healthz",))
 
     async def start(self) -> None:
         await self._server.start()

@@ -52,6 +52,7 @@ _ABOUT_REGION: Final = (
     403,
 )  # a refused HEAD has no document to name the region (S3 API: HeadBucket)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
+_LOGGED_CHARS_MAX: Final = 1200  # a bucket and a key fit; a stranger may send 16 KiB
 
 
 class S3App:
@@ -278,8 +279,8 @@ class S3App:
             log.info_soon(
                 "s3.request.done",
                 operation=seen.operation,
-                method=wire.method,
-                resource=seen.resource,
+                method=wire.method[:_LOGGED_CHARS_MAX],
+                resource=seen.resource[:_LOGGED_CHARS_MAX],
                 status=status,
                 ms=round(seconds * 1000, 3),
             )

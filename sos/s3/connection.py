@@ -8,6 +8,7 @@ half-close, read a little, close); a kept connection always stands at the start 
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
@@ -22,6 +23,7 @@ KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest lon
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
 _PIPELINED_BYTES_MAX: Final = 256 * KIB
+_BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # RFC 9112, 2.2: ignored before a request
 _TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
 
 
@@ -294,6 +296,10 @@ class Connection(asyncio.Protocol):
                 await self._finish_body(body)
                 if not self._must_close:  # else its end must know whether more of the body comes
                     self._body = None
+                    if (
+                        self._pending
+                    ):  # pipelined: a refusal waits for nothing, and others need their turn
+                        await asyncio.sleep(0)
         except WireError as error:
             self._must_close = True
             self.handler.refuse(error, self)
@@ -342,9 +348,8 @@ class Connection(asyncio.Protocol):
     def _head_end(self) -> int:
         """Where the next head's final CRLF CRLF stands, or -1."""
         pending = self._pending
-        if not self._scanned:
-            while pending.startswith(b"\r\n"):  # RFC 9112, 2.2: blank lines before a request
-                del pending[:2]
+        if not self._scanned and (blank := _BLANK_LINES.match(pending)):
+            del pending[: blank.end()]
         end = pending.find(b"\r\n\r\n", self._scanned)
         if end < 0:
             self._scanned = max(len(pending) - 3, 0)

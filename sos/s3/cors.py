@@ -21,6 +21,7 @@ Headers = list[tuple[str, str]]
 
 RULES_MAX: Final = 100
 _METHODS: Final = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
+_NAMES_MAX: Final = 256  # of headers in one preflight: each is held against every rule
 _ID_CHARS_MAX: Final = 255
 _VARY: Final = (
     "Vary",
@@ -145,9 +146,12 @@ def preflight_headers(
 ) -> Headers | None:
     """The answer to OPTIONS; ``None``: no rule matches. ``requested``: ``Access-Control-Request-Headers``."""
     names = [name.strip().lower() for name in requested.split(",") if name.strip()]
+    if len(names) > _NAMES_MAX:
+        return None
     for rule in rules:
-        allows = all(_matches_any(rule.headers, name, fold=True) for name in names)
-        if method in rule.methods and allows and _matches_any(rule.origins, origin):
+        if method not in rule.methods or not _matches_any(rule.origins, origin):
+            continue
+        if all(_matches_any(rule.headers, name, fold=True) for name in names):
             headers = _origin_headers(rule, origin)
             if names:
                 headers.append(("Access-Control-Allow-Headers", ", ".join(names)))

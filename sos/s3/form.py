@@ -41,6 +41,7 @@ class FormParser:
         self._buffer = b""
         self._taken = 0  # bytes of fields
         self._begun = False
+        self._part: tuple[str, str | None] | None = None  # of the field under way
 
     def feed(self, data: bytes) -> list[bytes]:
         """Take what arrived; the bytes of the file in it.
@@ -84,7 +85,9 @@ class FormParser:
             return False
         if self._taken + len(head) > FIELD_BYTES_MAX:
             raise MaxPostPreDataLengthExceededError
-        name, file_name = _parse_disposition(head)
+        if self._part is None:
+            self._part = _parse_disposition(head)
+        name, file_name = self._part
         if name == "file":
             self.file_name = file_name or ""
             self.in_file = True
@@ -93,6 +96,7 @@ class FormParser:
         value, mark, rest = rest.partition(self._end)
         if not mark:
             return False
+        self._part = None
         self._taken += len(self._buffer) - len(rest)
         if self._taken > FIELD_BYTES_MAX:
             raise MaxPostPreDataLengthExceededError

@@ -377,7 +377,7 @@ def _parse_signed_headers(text: str) -> tuple[str, ...]:
 
 @lru_cache(maxsize=1024)
 def _parse_signed_headers_once(text: str) -> tuple[str, ...]:
-    return tuple(sorted(name.strip().lower() for name in text.split(";")))
+    return tuple(sorted({name.strip().lower() for name in text.split(";")}))
 
 
 def _refuse_session_token(head: RequestHead) -> None:

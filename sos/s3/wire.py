@@ -18,6 +18,9 @@ from sos.limits import HEADER_BYTES_MAX, KIB, REQUEST_LINE_BYTES_MAX
 HEAD_BYTES_MAX: Final = REQUEST_LINE_BYTES_MAX + 8 * HEADER_BYTES_MAX
 CHUNK_LINE_BYTES_MAX: Final = 4 * KIB  # a size, or one line of the trailer, of a chunked transfer
 TRAILER_BYTES_MAX: Final = 8 * KIB  # trailer section of a chunked transfer
+# A chunk costs microseconds, before anybody is known: beyond so many, each has to be paid for by bytes.
+_CHUNKS_FREE: Final = 4096
+_CHUNK_BYTES_MEAN_MIN: Final = 32
 _LENGTH_DIGITS_MAX: Final = 19  # below 2**63
 
 _TOKEN = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
@@ -193,7 +196,7 @@ def _asks_to_close(value: bytes) -> bool:
 class TransferDecoder:
     """Peels ``Transfer-Encoding: chunked`` (RFC 9112, 7.1) from a stream fed in any pieces."""
 
-    __slots__ = ("_line", "_remaining", "_state", "_trailer_bytes", "finished")
+    __slots__ = ("_credit_bytes", "_line", "_remaining", "_state", "_trailer_bytes", "finished")
 
     def __init__(self) -> None:
         self.finished = False
@@ -201,6 +204,7 @@ class TransferDecoder:
         self._line = b""  # a line that has not ended yet
         self._remaining = 0
         self._trailer_bytes = 0
+        self._credit_bytes = _CHUNKS_FREE * _CHUNK_BYTES_MEAN_MIN
 
     def feed(self, data: bytes) -> tuple[list[bytes], bytes]:
         """The body bytes in ``data``, and what follows the message (only when ``finished``).
@@ -241,6 +245,9 @@ class TransferDecoder:
             if _CHUNK_SIZE.fullmatch(line) is None:
                 raise WireError("a chunk size is not just a hexadecimal number")
             self._remaining = int(line, 16)
+            self._credit_bytes += self._remaining - _CHUNK_BYTES_MEAN_MIN
+            if self._credit_bytes < 0:
+                raise WireError("the chunks are too small")
             self._state = "data" if self._remaining else "trailer"
         elif self._state == "end":
             if line:

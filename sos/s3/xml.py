@@ -17,7 +17,7 @@ from lxml import etree
 from sos.catalog.answers import Deleted, Rejection
 from sos.catalog.commands import DeleteEntry
 from sos.catalog.model import Checksum, Versioning, VersionNumber
-from sos.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX
+from sos.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
 from sos.s3.checksums import FULL_OBJECT
 from sos.s3.dates import format_iso
 from sos.s3.errors import (
@@ -34,6 +34,11 @@ from sos.s3.refusals import Subject, s3_error_for
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
+_TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: three times what clients send
+_TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
+_QUOTED_CHARS_MAX: Final = (
+    12_000  # of one field of an error: an ordinary canonical request fits in hexadecimal
+)
 
 # Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
 _SPECIAL: Final = re.compile('[&<>"\r\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]')
@@ -73,7 +78,7 @@ class DeleteRequest:
     entries: tuple[DeleteEntry, ...]
 
 
-def parse_document(data: bytes, root: str) -> etree._Element:
+def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> etree._Element:
     """The root element. No DTD, no entities, no network; namespace optional. Raises: MalformedXML."""
     parser = etree.XMLParser(
         resolve_entities=False,
@@ -84,6 +89,8 @@ def parse_document(data: bytes, root: str) -> etree._Element:
         remove_pis=True,
     )
     if b"<!DOCTYPE" in data:  # before anything could expand; other encodings are caught below
+        raise MalformedXML()
+    if data.count(b"<") > tags_max:  # an element takes thirty times its bytes
         raise MalformedXML()
     try:
         top = etree.fromstring(data, parser)
@@ -104,7 +111,7 @@ def parse_delete(data: bytes) -> DeleteRequest:
     """Read the body of a DeleteObjects (s3.md 1.1.7). Raises: MalformedXML, KeyTooLongError, NotImplemented."""
     quiet = False
     entries = []
-    for child in parse_document(data, "Delete"):
+    for child in parse_document(data, "Delete", tags_max=_TAGS_OF_ENTRY_MAX * DELETE_KEYS_MAX):
         name = local_name(child)
         if name == "Object":
             entries.append(_parse_entry(child))
@@ -140,13 +147,18 @@ def _parse_entry(node: etree._Element) -> DeleteEntry:
 # --- answers ----------------------------------------------------------------------------------------
 def render_error(error: S3Error, *, resource: str, request_id: str, host_id: str) -> bytes:
     """The ``<Error>`` document, which has no namespace (s3.md 9). ``resource``: ``/bucket/key``."""
-    parts = [element("Code", error.code), element("Message", printable(error.message))]
-    parts += [element(name, printable(value)) for name, value in error.fields]
+    parts = [element("Code", error.code), _quoted("Message", error.message)]
+    parts += [_quoted(name, value) for name, value in error.fields]
     names = {name for name, _ in error.fields}
     if names.isdisjoint(("BucketName", "Key")):
-        parts.append(element("Resource", printable(resource)))
+        parts.append(_quoted("Resource", resource))
     parts += [element("RequestId", request_id), element("HostId", host_id)]
     return f"{DECLARATION}<Error>{''.join(parts)}</Error>".encode()
+
+
+def _quoted(name: str, text: str) -> str:
+    """An element with what a stranger may have written."""
+    return element(name, printable(text[:_QUOTED_CHARS_MAX]))
 
 
 def render_owner(owner_id: str) -> str:

@@ -33,7 +33,7 @@ async def _served() -> AsyncIterator[
 
     (port,) = free_ports(1)
     listener = socket.create_server(("127.0.0.1", port))
-    server = HttpServer(handler, listener=listener)
+    server = HttpServer(handler, listener=listener, at_once=("/healthz",))
     await server.start()
     try:
         yield port, told, asked, release
@@ -69,6 +69,7 @@ def test_connections_that_are_open_at_the_end_are_no_bug() -> None:
         (b"GET / HTTP/0.9", b"400"),
         (b"GET http://x/ HTTP/1.1", b"400"),
         (b"GET / HTTP/1.1\r\nA: " + b"x" * 20_000, b"431"),
+        (b"GET / HTTP/1.1" + b"".join(b"\r\na%d:" % number for number in range(200)), b"431"),
         (b"GET / HTTP/1.1\r\n folded: x", b"400"),
         (b"\xff\xfe / HTTP/1.1", b"400"),
     ],
@@ -143,6 +144,22 @@ def test_greedy_clients_lock_nobody_out() -> None:
         return answer
 
     assert asyncio.run(scenario()).endswith(b"/probe")
+
+
+def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Faults 85: a few hundred requests a second of others would have a sound node killed."""
+    monkeypatch.setattr("sos.admin.http._APART_S", 3600.0)
+
+    async def scenario() -> None:
+        async with _served() as (port, _, _, release):
+            release.set()
+            for path in (b"/status", b"/healthz"):
+                reader, writer = await asyncio.open_connection("127.0.0.1", port)
+                writer.write(b"GET %s HTTP/1.0\r\n\r\n" % path)
+                assert (await asyncio.wait_for(reader.read(), 10)).endswith(path)
+                writer.close()
+
+    asyncio.run(scenario())
 
 
 def test_who_ask_for_metrics_together_share_one_fresh_page() -> None:

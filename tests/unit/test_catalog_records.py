@@ -407,7 +407,7 @@ def test_the_dump_shows_every_row_and_no_secret(tmp_path: Path) -> None:
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
     run(store, log, *COMMANDS.values())
-    run(store, log, create_bucket(), put("k" * 900, None), put("a", None))
+    run(store, log, create_bucket(), put("k" * 900, None), put("a\x9b2J", None))
     script = Path(__file__).parents[2] / "scripts" / "dump_catalog.py"
     store.copy_snapshot(tmp_path / "copy")
 
@@ -423,4 +423,5 @@ def test_the_dump_shows_every_row_and_no_secret(tmp_path: Path) -> None:
     tables = {json.loads(line)["table"] for line in dumps[0].stdout.splitlines()}
     assert {"meta", "buckets", "objects", "objects_deep", "requests", "access_keys"} <= tables
     assert "root-secret" not in dumps[0].stdout
+    assert "\x9b" not in dumps[0].stdout, "a terminal obeys it"
     assert ROOT in dumps[0].stdout

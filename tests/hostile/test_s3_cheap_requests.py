@@ -1,0 +1,122 @@
+"""What is small for a stranger to send is small for a gateway, too (scenario 66): work is counted here, not timed."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import create_autospec
+
+import pytest
+
+from sos.s3 import cors, form
+from sos.s3.connection import Connection
+from sos.s3.errors import MalformedXML, SignatureDoesNotMatch
+from sos.s3.multipart_xml import parse_complete
+from sos.s3.sigv4 import _parse_signed_headers
+from sos.s3.wire import TransferDecoder, WireError
+from sos.s3.xml import parse_delete, render_error
+
+
+def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list[None]:
+    """Grows with each call of that function."""
+    real, calls = getattr(module, name), list[None]()
+
+    def counting(*arguments: Any) -> Any:
+        calls.append(None)
+        return real(*arguments)
+
+    monkeypatch.setattr(module, name, counting)
+    return calls
+
+
+def test_the_head_of_a_field_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A long one, and its value byte by byte: 70 KB held a gateway for 15 s."""
+    calls, parser = _counted(monkeypatch, form, "_parse_disposition"), form.FormParser(b"b")
+
+    parser.feed(b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n')
+    for _ in range(100):
+        parser.feed(b"v")
+    parser.feed(b"\r\n--b")
+
+    assert (parser.fields, len(calls)) == ({"a": "v" * 100}, 1)
+
+
+def test_a_header_is_signed_once_however_often_it_is_named() -> None:
+    """24 KB became 1.6 GiB of memory, and an answer of 253 MB."""
+    assert _parse_signed_headers("host" + ";a" * 7900) == ("a", "host")
+
+
+def test_an_error_quotes_only_so_much() -> None:
+    long = "&" * 100_000
+    error = SignatureDoesNotMatch("key", "", "", "", long, "")
+
+    assert len(render_error(error, resource=long, request_id="", host_id="")) < 150_000
+
+
+def test_pipelined_requests_leave_the_loop_to_others() -> None:
+    """Those that are refused at once wait for nothing: 8 connections held everybody up for 8 s."""
+
+    class Refusing:
+        count = 0
+
+        async def handle(self, *_: object) -> None:
+            self.count += 1
+
+        def refuse(self, *_: object) -> None:
+            raise AssertionError
+
+    async def handled_in_one_turn() -> int:
+        handler = Refusing()
+        connection = Connection(handler, asyncio.get_running_loop(), lambda _: None)
+        connection.connection_made(create_autospec(asyncio.Transport, instance=True))
+        connection.data_received(b"\r\n\r\nGET / HTTP/1.1\r\nHost: h\r\n\r\n" * 1000)
+        await asyncio.sleep(0)
+        return handler.count
+
+    assert asyncio.run(handled_in_one_turn()) == 1
+
+
+def test_a_long_body_comes_in_chunks_worth_their_framing() -> None:
+    """Four connections with 4 MiB of single bytes held everybody up for 5 s."""
+    lines = b"20\r\n" + b"x" * 32 + b"\r\n"
+    pieces, _ = TransferDecoder().feed(b"1\r\nx\r\n" * 4000 + lines * 10_000)
+    assert sum(map(len, pieces)) == 4000 + 32 * 10_000
+
+    with pytest.raises(WireError, match="too small"):
+        TransferDecoder().feed(b"1\r\nx\r\n" * 5000)
+
+
+@pytest.mark.parametrize("origin", ["https://ours", "https://theirs"])
+def test_a_preflight_does_not_cost_rules_times_names(
+    monkeypatch: pytest.MonkeyPatch, origin: str
+) -> None:
+    rule = cors.CorsRule(
+        origins=("https://ours",),
+        methods=("GET",),
+        headers=("a*",),
+        exposed=(),
+        max_age_s=None,
+        name="",
+    )
+    calls = _counted(monkeypatch, cors, "_matches")
+    names = ",".join([*(f"a{number}" for number in range(1500)), "b"])
+
+    assert (
+        cors.preflight_headers([rule] * 100, origin=origin, method="GET", requested=names) is None
+    )
+    assert len(calls) <= 100
+
+
+def test_no_tree_is_built_of_more_elements_than_a_request_can_have() -> None:
+    """Two million cost 2 s and 240 MiB. The largest of each kind is still read."""
+    entry = b"<Object><Key>k</Key><VersionId>null</VersionId><ETag>e</ETag></Object>"
+    assert len(parse_delete(b"<Delete>" + entry * 1000 + b"</Delete>").entries) == 1000
+    part = b"<Part><PartNumber>%d</PartNumber><ETag>e</ETag><ChecksumCRC32>AAAAAA==</ChecksumCRC32></Part>"
+    parts = b"".join(part % number for number in range(1, 10_001))
+    complete = b"<CompleteMultipartUpload>%s</CompleteMultipartUpload>"
+    assert len(parse_complete(complete % parts)) == 10_000
+
+    with pytest.raises(MalformedXML):
+        parse_delete(b"<Delete>" + entry + b"<a/>" * 30_000 + b"</Delete>")
+    with pytest.raises(MalformedXML):
+        parse_complete(complete % (part % 1 + b"<a/>" * 300_000))
