@@ -286,7 +286,13 @@ async def open_gateway(
     peers = PeerClient(identity, ids=edges.ids)
     stack.push_async_callback(peers.close)
     notices = HolderNotices(
-        link, self_id=state.node, members=members, peers=peers, files=files, metrics=metrics
+        link,
+        self_id=state.node,
+        members=members,
+        peers=peers,
+        files=files,
+        metrics=metrics,
+        holders_of=lambda blob: access.peek(lambda view: view.holders(blob)),
     )
     stack.push_async_callback(notices.close)
     blob_reader = BlobReader(

@@ -72,7 +72,10 @@ def ask(
             path=path,
             body=payload,
         )
-        status, text = connection.ask(method, path, payload, proof.headers)
+        try:
+            status, text = connection.ask(method, path, payload, proof.headers)
+        except AdminUnreachable as error:
+            raise AdminUnreachable(f"{error}; it may have done what was asked") from error
     opened = proof.unseal(text) if status == 200 else text
     if opened is None:
         raise AdminRefused(

@@ -75,8 +75,8 @@ class Keys(Protocol):
     async def create(self, limits: KeyLimits) -> tuple[str, str]:
         """Raises: ValueError, if there is no such account."""
 
-    async def rotate(self, access_key: str, *, revoke: bool) -> tuple[str, str] | None:
-        """A new key with the limits of an old one, which goes if ``revoke``. None: no such key, or a root key."""
+    async def rotate(self, access_key: str) -> tuple[str, str] | None:
+        """A new key with the limits of an old one, which stays. None: no such key, or a root key."""
 
     async def revoke(self, access_key: str) -> bool: ...
 
@@ -214,15 +214,13 @@ class AdminServer:
             access, secret = await keys.create(_limits(document))
             return _json(200, {"access_key": access, "secret_key": secret})
         if route == ("POST", "/keys/rotate"):
-            return await self._rotate(keys, _access_key(document), document.get("revoke", False))
+            return await self._rotate(keys, _access_key(document))
         if route == ("POST", "/keys/revoke"):
             return await self._revoke(keys, _access_key(document))
         return _json(404, {"error": "no such route"})
 
-    async def _rotate(self, keys: Keys, access_key: str, revoke: object) -> Response:
-        if not isinstance(revoke, bool):
-            raise ValueError("revoke is true or false")
-        made = await keys.rotate(access_key, revoke=revoke)
+    async def _rotate(self, keys: Keys, access_key: str) -> Response:
+        made = await keys.rotate(access_key)
         if made is None:
             return _json(404, {"error": f"no such access key that can be rotated: {access_key}"})
         return _json(200, {"access_key": made[0], "secret_key": made[1]})

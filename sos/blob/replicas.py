@@ -205,7 +205,7 @@ class BlobWriter:
                 await self._files.drop(blob_id)
             else:
                 await self._peers.drop(member, blob_id)
-        except (Unavailable, DiskFull, FatalStop):
+        except (Unavailable, DiskFull, FatalStop, MemoryError):
             return  # it is an orphan then
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:

@@ -208,7 +208,9 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
     for row in rows:
         name = row["name"]
         if not row["reachable"]:
-            spare = (voters - 1) // 2 - sum(not other["reachable"] for other in rows)
+            spare = (voters - 1) // 2 - sum(
+                not one["reachable"] or _lacks_room(one) for one in rows
+            )
             rest = "no further node may fail" if spare <= 0 else f"{spare} more may fail"
             how = (
                 "runs without its data"
@@ -258,12 +260,21 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
     if status.get("quorum_impossible"):
         return f"{start}, never with an empty one: no majority is left to heal it"
     replace = f"`sos member replace {name} NEW=HOST:PORT`"
-    if status.get("unreachable_blobs") == 0:
+    voters = [one for one in status["members"] if one["voter"]]
+    if sum(one["reachable"] and not one.get("disk_full") for one in voters) <= len(voters) // 2:
+        return f"{start}, never with an empty one: too many of the others are full to heal it, or to replace it"
+    if _held_away(status) == 0:
         return f"{start}; an empty directory heals by itself; if the machine is gone for good: {replace}"
     return (
         f"{start}, never with an empty one: it may have the only copies of some blobs; if it does not start, "
         f"`sos rejoin DIR` there keeps them; if its disk is lost for good: {replace}, which says what is lost with it"
     )
+
+
+def _held_away(status: dict[str, Any]) -> int | None:
+    """How many blobs only members that are away have: those that nobody has are unreachable, too. None: not counted."""
+    unreachable: int | None = status.get("unreachable_blobs")
+    return unreachable and max(unreachable - (status.get("damaged_blobs") or 0), 0)
 
 
 def _lacks_room(row: dict[str, Any]) -> bool:
@@ -330,10 +341,10 @@ def _copies(status: dict[str, Any]) -> Iterator[Finding]:
     if all(row["reachable"] for row in status["members"]):
         # A blob without a copy is one that is damaged everywhere: a warning tells of those, and no resync mends them.
         at_risk -= unreachable
-    elif unreachable:
+    elif away := _held_away(status):
         yield Finding(
             severity=Severity.BROKEN,
-            what=f"{unreachable} blobs have no reachable copy: their objects answer 503",
+            what=f"{away} blobs have no reachable copy: their objects answer 503",
             do="start the nodes that hold them",
         )
     if at_risk > 0:

@@ -12,8 +12,9 @@ from rich.table import Table
 
 from sos.admin.client import ask_document, printable
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import admin_option
+from sos.cli.options import admin_option, fail
 from sos.config import Address
+from sos.errors import SosError
 from sos.s3.target import is_bucket_name
 
 
@@ -88,8 +89,15 @@ def create(
 @click.argument("access_key")
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
     """Make a new access key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
-    body = {"access_key": access_key, "revoke": revoke}
+    body = {"access_key": access_key}
     _show_new(ask_node(admin, data, "POST", "/keys/rotate", body), as_json)
+    if revoke:  # only now: an answer may be lost, and with it the new secret
+        try:
+            ask_node(admin, data, "POST", "/keys/revoke", body)
+        except SosError as error:
+            fail(
+                f"the new key works, and {access_key} may still: run `sos key revoke {access_key}` ({error})"
+            )
 
 
 def _may(row: dict[str, Any]) -> str:

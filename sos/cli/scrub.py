@@ -91,14 +91,19 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
             time.sleep(_ASK_S)
 
 
+def _knows(row: dict[str, Any], request: str) -> bool:
+    """Whether its newest pass is of this request, or of a later one. An older release tells only the former."""
+    return request in (row.get("request"), *row.get("requests", ()))
+
+
 def _is_settled(row: dict[str, Any], request: str, started: float) -> bool:
     """Its pass of this request ended, or nothing more is to be heard of it."""
-    if row.get("request") == request and row.get("is_done"):
+    if _knows(row, request) and row.get("is_done"):
         return True
     silent_s = row["age_s"]
     if time.monotonic() - started < _SILENT_S_MAX:
         return False
-    return silent_s is None or silent_s > _SILENT_S_MAX or row.get("request") != request
+    return silent_s is None or silent_s > _SILENT_S_MAX or not _knows(row, request)
 
 
 def _at(row: dict[str, Any]) -> str:
@@ -123,7 +128,7 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     objects: dict[str, None] = {}
     for row in rows:
         name = row["name"]
-        if row.get("request") != request or not row.get("is_done"):
+        if not _knows(row, request) or not row.get("is_done"):
             problems.append(f"{name}: not scrubbed: not reached, or it stopped in the middle")
         elif row.get("error"):
             problems.append(f"{name}: not scrubbed to the end: {row['error']}")

@@ -277,7 +277,12 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
         return _unreached(newcomer, situation.unreached[node])
     stops_writes = is_new and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
-        return Wait(reason=f"{name} is not admitted while {situation.hindrances(proposed)}")
+        return Wait(
+            reason=f"{name} is not admitted while {situation.hindrances(proposed)}",
+            needs_person=bool(
+                proposed.nodes & situation.connected & (situation.disk_low | situation.disk_full)
+            ),
+        )
     if not situation.may_change:
         return _before_change(name)
     return ProposeList(members=proposed, why=f"{node} has the log")

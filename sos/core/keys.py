@@ -104,8 +104,8 @@ class AccessKeys:
                 return AccountId(row.canonical_id if index else "")
         raise ValueError(f"there is no account {name}: sos account create makes one")
 
-    async def rotate(self, access_key: str, *, revoke: bool) -> tuple[str, str] | None:
-        """A new key with the limits of an old one, which goes if ``revoke``; None: there is none, or it is a root key.
+    async def rotate(self, access_key: str) -> tuple[str, str] | None:
+        """A new key with the limits of an old one, which stays; None: there is none, or it is a root key.
 
         Raises: Unavailable, OutcomeUnknown.
         """
@@ -118,10 +118,7 @@ class AccessKeys:
                     prefixes=row.prefixes,
                     account=row.account,
                 )
-                made = await self.create(limits)
-                if revoke:
-                    await self.revoke(access_key)
-                return made
+                return await self.create(limits)
         return None
 
     async def revoke(self, access_key: str) -> bool:

@@ -80,6 +80,7 @@ class Proposer:
         self._lowest_level = lowest_level
         self._may_hear_more = may_hear_more
         self.level = FIRST  # the highest that went into the log from here
+        self.is_held_up = False  # by full disks: an entry would only wait, with an unknown end
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
         self._is_pump_due = False
@@ -102,7 +103,7 @@ class Proposer:
 
     def enqueue(self, rows: Sequence[Row], origin: Origin) -> None:
         """Queue operations on the leader."""
-        room = PROPOSALS_QUEUED_MAX - len(self._queue)
+        room = 0 if self.is_held_up else PROPOSALS_QUEUED_MAX - len(self._queue)
         if not self._raft.is_leader:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)

@@ -79,6 +79,7 @@ class Rounds:
         node.peers.take_report(node.node, report, commit_index=node.raft.commit_index)
         node.peers.take_disk(node.node, disk)
         node.peers.take_clock(node.node, wall_ms)
+        node.proposer.is_held_up = self._is_held_up_by_full_disks()
         node.contacts.announce()
         node.follow_list()
         if node.raft.is_leader:
@@ -110,6 +111,14 @@ class Rounds:
         node.own.expire()
         node.scrubs.update()
         node.push_state()
+
+    def _is_held_up_by_full_disks(self) -> bool:
+        """Whether the members within reach are a majority, and those of them that take entries are none."""
+        node = self._member
+        members = node.raft.members
+        here = [NodeId(one) for one in members.nodes & {*node.connected(), node.node}]
+        full = [one for one in here if (disk := node.peers.disk(one)) and disk.is_full]
+        return len(here) - len(full) < members.majority <= len(here)
 
     def _look_for_risk(self, views: list[MemberView]) -> None:
         """How many blobs the members that are connected hold too few copies of."""

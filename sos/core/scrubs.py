@@ -6,6 +6,7 @@ that whoever asked can tell its end from that of another one.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -17,6 +18,10 @@ from sos.telemetry import log
 
 _TELL_S: Final = 2.0  # an unchanged state is told again: a peer may have just connected
 _REQUEST_BYTES: Final = 8
+_REQUESTS_KEPT: Final = 8
+_REPEAT_S: Final = (
+    12.0  # so long a request is told again; `sos scrub` waits a little longer for a node to begin
+)
 
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
@@ -49,6 +54,10 @@ class Scrubs:
         self._now_job: int | None = None
         self._wanted: str | None = None  # a request that no job has begun for yet
         self._request: str | None = None  # the newest one that a job began for
+        self._requests: deque[str] = deque(
+            maxlen=_REQUESTS_KEPT
+        )  # the newest pass stands for them all
+        self._repeated: tuple[str, float] | None = None  # asked for here: a request, and until when
         self._error: str | None = None  # what ended that job before its time
         self._values: dict[str, Any] = {}
         self._heard: dict[NodeId, _Heard] = {}
@@ -69,6 +78,10 @@ class Scrubs:
         if state != self._told or now - self._told_at >= _TELL_S:
             self._broadcast(messages.encode_scrub_state(state))
             self._told, self._told_at = state, now
+            if (
+                self._repeated is not None and now < self._repeated[1]
+            ):  # a peer may have just connected
+                self._broadcast(messages.encode_scrub_request(self._repeated[0]))
 
     def _paced_ended(self, is_done: bool, values: dict[str, Any]) -> None:
         self._paced_job = None
@@ -95,6 +108,8 @@ class Scrubs:
         request = self._wanted or (self._request if self._now_job is not None else None)
         if request is None:
             request = self._wanted = self._ids.random_bytes(_REQUEST_BYTES).hex()
+            self._requests.append(request)
+        self._repeated = (request, self._clock.monotonic() + _REPEAT_S)
         self._broadcast(messages.encode_scrub_request(request))
         self.update()
         return request
@@ -105,7 +120,8 @@ class Scrubs:
 
     def take_request(self, request: str) -> None:
         """A peer was asked by a person."""
-        if request != self._request:
+        if request not in self._requests:
+            self._requests.append(request)
             self._wanted = request
             self.update()
 
@@ -114,10 +130,14 @@ class Scrubs:
 
     # --- pictures ---------------------------------------------------------------------------------
     def own(self) -> dict[str, Any]:
-        """This node's state; ``request``: of the pass that was asked for last, ``is_done`` when that one ended."""
+        """This node's state; ``request``: of the pass that was asked for last, ``is_done`` when that one ended.
+
+        ``requests``: that one and some before it, whose askers it serves as well.
+        """
         return {
             **self._values,
             "request": self._wanted or self._request,
+            "requests": list(self._requests),
             "is_done": self._wanted is None and self._now_job is None,
             "error": self._error,
         }

@@ -42,7 +42,7 @@ def unavailable_error(error: Unavailable) -> S3Error:
     match error:
         case QueueFull():
             return SlowDown(
-                message="Too many changes wait for the leader, or its disk is full. Nothing was changed. Please reduce your request rate."
+                message="Too many changes wait for the leader, or too many disks are full. Nothing was changed. Please reduce your request rate."
             )
         case NoMajority():
             return SlowDown(

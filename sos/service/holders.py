@@ -9,6 +9,7 @@ gateway takes with it when it dies is found by the comparison that follows its e
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.blob.format import BLOB_ID_BYTES
@@ -20,7 +21,7 @@ from sos.errors import Unavailable
 from sos.telemetry import log
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from sos.blob.exchange import PeerExchange
     from sos.blob.files import BlobFiles
@@ -57,7 +58,10 @@ class HolderNotices:
         peers: PeerClient,
         files: BlobFiles,
         metrics: Metrics,
+        holders_of: Callable[[BlobId], Collection[NodeId]],
     ) -> None:
+        """``holders_of``: as the catalog has them now; may raise Unavailable."""
+        self._holders_of = holders_of
         self._link = link
         self._self_id = self_id
         self._members = members
@@ -65,7 +69,7 @@ class HolderNotices:
         self._files = files
         self._losses = metrics.counter(
             "sos_replicas_lost",
-            "Times that a read, the scrub or a comparison found a replica of this node bad or missing.",
+            "Replicas of this node that a read, the scrub or a comparison found bad or missing.",
         )
         self._late: dict[NodeId, list[BlobId]] = {}  # of other members
         self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
@@ -82,7 +86,9 @@ class HolderNotices:
 
     def lost(self, blob: BlobId) -> None:
         """This node has no good copy of ``blob`` any more."""
-        self._losses.add()
+        with suppress(Unavailable):  # each read of it tells this again
+            if self._own.get(blob, True) and self._self_id in self._holders_of(blob):
+                self._losses.add()
         self._keep(blob, False)
         self._schedule()
 

@@ -153,11 +153,12 @@ def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -
 
 
 def test_a_leader_feeds_no_learner_before_it_has_committed(
-    run: Run, free_bytes: dict[str, int]
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """``tests/model``: were its disk lost, a learner with the newest log would vote for nobody, and could not stand itself."""
     cluster, (leader, one, two) = run.cluster, run.roles()
     free_bytes |= dict.fromkeys((one.name, two.name), _FULL_BYTES)  # they vote, and take no entry
+    monkeypatch.setattr("sos.raft.following._NEAR_ENTRIES", -1)  # not even the first of a term
     cluster.world.run_for(2.0)
     term = _raft(leader).term
     leader.kill()
@@ -194,6 +195,22 @@ def test_nobody_is_removed_whose_disk_is_needed(
     assert "after" in run.stored
     filled.is_leaving = True
     _carry_out(run, _remove(filled))
+
+
+def test_an_admission_that_a_full_disk_holds_up_needs_a_person(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Else the command, which `sos doctor` recommends for the member that is away, never ends."""
+    cluster, (_, filled, away) = run.cluster, run.roles()
+    free_bytes[filled.name] = _FULL_BYTES
+    cluster.add("n4", "10.0.0.4")
+    cluster.heal(cluster.machines.keys() - {away.name})
+    cluster.world.run_for(6.0)
+
+    said = cluster.change(_replace(away), 20.0)
+
+    assert f"the disk of {filled.name} is full" in said["step"]
+    assert said["needs_person"]
 
 
 def test_full_disks_are_replaced_one_by_one(run: Run, free_bytes: dict[str, int]) -> None:

@@ -14,7 +14,7 @@ from sos.blob.layout import PINS
 from sos.catalog import store as catalog_store
 from sos.catalog import upload_writer
 from sos.catalog.environment import read_pointer
-from sos.catalog.model import Stored, StoredHeaders
+from sos.catalog.model import Stored, StoredHeaders, WriteCondition
 from sos.core.table import member_views
 from sos.errors import StorageFull, Unavailable
 from sos.gateway import UseCases
@@ -167,6 +167,30 @@ def test_reads_outlast_a_restart_while_a_majority_is_full(
         assert run.ask(partial(_read, "before")) == run.stored["before"]
     free_bytes.clear()
     run.check_everywhere()
+
+
+@pytest.mark.parametrize("is_one_away", [False, True])
+def test_a_delete_that_full_disks_hold_up_is_refused_at_once(
+    run: Run, free_bytes: dict[str, int], is_one_away: bool
+) -> None:
+    """Scenario 38: it waited for ten seconds, and then nobody knew whether it would take effect."""
+    cluster, (leader, full, other) = run.cluster, run.roles()
+    free_bytes[full.name] = _FULL_BYTES
+    if is_one_away:
+        cluster.heal((leader.name, full.name))
+    else:
+        free_bytes[other.name] = _FULL_BYTES
+    cluster.world.run_for(6.0)
+
+    for run.asked in (leader, full):
+        answer = run.ask(lambda cases: cases.objects.delete(_target("before"), WriteCondition()))
+        assert isinstance(answer, Unavailable)
+
+    free_bytes.clear()
+    cluster.world.run_for(3.0)
+    run.check()
+    run.delete("before")
+    assert run.stored["before"] == ""
 
 
 def test_reads_outlast_the_leader_of_disks_that_filled_one_by_one(

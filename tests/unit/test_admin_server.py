@@ -43,6 +43,12 @@ class Core:
         self.made.append(limits)
         return "SOSNEW", _NEW
 
+    async def rotate(self, access_key: str) -> tuple[str, str]:
+        return "SOSNEW", _NEW
+
+    async def revoke(self, access_key: str) -> bool:
+        raise ConnectionError  # as if it died
+
     async def list_keys(self) -> list[KeyRow]:
         return [KeyRow(access_key="SOSNEW", root=False, enabled=True, prefixes=(_HOSTILE,))]
 
@@ -190,6 +196,15 @@ def _command(handler: Handler, words: str) -> Result:
         handler,
         lambda at: CliRunner().invoke(sos, [*words.split(), "--admin", str(at)], env=environment),
     )
+
+
+def test_a_rotation_shows_the_new_secret_before_the_old_key_goes() -> None:
+    """A node that died in between left a revoked key, and a new one whose secret nobody had seen."""
+    result = _command(Node().serve, "key rotate --revoke SOSOLD")
+
+    assert (_NEW in result.stdout, result.exit_code) == (True, 1)
+    assert "run `sos key revoke SOSOLD`" in result.stderr
+    assert "it may have done what was asked" in result.stderr
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sos.catalog.model import NodeId
+from sos.cli.scrub import _problems
 from sos.clock import ManualClock
 from sos.core.messages import AppKind, decode_app
 from sos.core.scrubs import Scrubs
@@ -103,6 +104,27 @@ def test_another_request_waits_for_the_running_pass() -> None:
 
     assert bed.kinds().count("scrub_now") == 2
     assert first != bed.scrubs.own()["request"] == "second"
+    bed.scrubs.take_request(first)  # told again
+    bed.jobs[-1][1](True, {})
+    (row,) = bed.scrubs.states([N1])
+    assert _problems([row | {"name": "n1"}], first) == [], (
+        "the first was told that nothing was read"
+    )
+
+
+def test_a_request_is_told_again_for_a_while() -> None:
+    """A node that had just started did not reach all others yet."""
+    bed = Bed()
+    request = bed.scrubs.start_now()
+
+    def is_told_after(seconds: float) -> bool:
+        bed.sent.clear()
+        bed.clock.advance(seconds)
+        bed.scrubs.update()
+        return (AppKind.SCRUB_REQUEST, request) in bed.sent
+
+    assert is_told_after(3.0)
+    assert not is_told_after(60.0)
 
 
 def test_a_pass_that_died_with_its_gateway_is_told_as_such() -> None:

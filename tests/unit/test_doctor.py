@@ -210,6 +210,24 @@ def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
     assert found.what == warning
 
 
+def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
+    rows = [_row("n1"), _row("n2"), _row("n3", reachable=False)]
+    found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1))
+    assert "no reachable copy" not in str(found)
+
+
+def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:
+    """A person who followed the advice stopped all writes, or wiped the second copy of some blobs."""
+    full, away = _row("n1", disk_low=True, disk_full=True), _row("n2", reachable=False)
+
+    of_five = str(diagnose(_status(full, away, _row("n3"), _row("n4"), _row("n5"))))
+    of_three = str(diagnose(_status(full, away, _row("n3"))))
+
+    assert "no further node may fail" in of_five
+    assert "heals by itself" in of_five
+    assert "never with an empty one" in of_three
+
+
 def test_the_worst_comes_first() -> None:
     """At night the first line counts."""
     rows = [_row("n1"), _row("n2", version="0.2.0", in_sync=False), _row("n3", disk_low=True)]

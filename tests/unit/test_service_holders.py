@@ -121,14 +121,17 @@ class Server:
         self.handler = handler
 
 
-def notices(link: Link, peers: Peers, files: Files | None = None) -> HolderNotices:
+def notices(
+    link: Link, peers: Peers, files: Files | None = None, metrics: Metrics | None = None
+) -> HolderNotices:
     return HolderNotices(
         link,
         self_id=SELF,
         members=MemberAddresses(cast("Any", link)),
         peers=cast("Any", peers),
         files=cast("Any", files or Files()),
-        metrics=Metrics(),
+        metrics=metrics or Metrics(),
+        holders_of=lambda blob: () if any(blob in lost for _, lost in link.reports) else (SELF,),
     )
 
 
@@ -154,6 +157,23 @@ def test_own_late_and_lost_copies_are_reported_together() -> None:
 
     assert link.reports == [([blob(1), blob(3)], [blob(2)])]
     assert peers.sent == []
+
+
+def test_a_lost_copy_counts_once_however_often_it_is_asked_for() -> None:
+    """Five reads of one blob that is bad everywhere had every disk called dying."""
+    metrics = Metrics()
+
+    async def run() -> None:
+        work = notices(Link(), Peers(), metrics=metrics)
+        for _ in range(2):
+            work.lost(blob(2))
+            work.lost(blob(2))
+            await settled(work)
+
+    asyncio.run(run())
+
+    ((count,),) = ([row[1] for row in sample[4]] for sample in metrics.samples())
+    assert count == 1
 
 
 def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyPatch) -> None:
