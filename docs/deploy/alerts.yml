@@ -83,8 +83,7 @@ groups:
           action: "Start the members that are away with their data directories, never with empty ones; sos doctor."
       - alert: SosWarnings
         # Catalogs that differ, a file that was removed under its node, replicas that cannot be read, a quarantine, ...
-        # A member that is away is a warning as well, and has an alert of its own.
-        expr: sos_warnings > 0 unless on() min(sos_member_reachable) == 0
+        expr: sos_warnings > 0
         for: 5m
         labels: {severity: ticket}
         annotations:

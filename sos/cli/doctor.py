@@ -263,18 +263,12 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
     voters = [one for one in status["members"] if one["voter"]]
     if sum(one["reachable"] and not one.get("disk_full") for one in voters) <= len(voters) // 2:
         return f"{start}, never with an empty one: too many of the others are full to heal it, or to replace it"
-    if _held_away(status) == 0:
+    if status.get("unreachable_blobs") == 0:
         return f"{start}; an empty directory heals by itself; if the machine is gone for good: {replace}"
     return (
         f"{start}, never with an empty one: it may have the only copies of some blobs; if it does not start, "
         f"`sos rejoin DIR` there keeps them; if its disk is lost for good: {replace}, which says what is lost with it"
     )
-
-
-def _held_away(status: dict[str, Any]) -> int | None:
-    """How many blobs only members that are away have: those that nobody has are unreachable, too. None: not counted."""
-    unreachable: int | None = status.get("unreachable_blobs")
-    return unreachable and max(unreachable - (status.get("damaged_blobs") or 0), 0)
 
 
 def _lacks_room(row: dict[str, Any]) -> bool:
@@ -338,10 +332,11 @@ def _disk(row: dict[str, Any], *, own: dict[str, Any]) -> Iterator[Finding]:
 
 def _copies(status: dict[str, Any]) -> Iterator[Finding]:
     unreachable, at_risk = status.get("unreachable_blobs") or 0, status.get("blobs_at_risk") or 0
-    if all(row["reachable"] for row in status["members"]):
-        # A blob without a copy is one that is damaged everywhere: a warning tells of those, and no resync mends them.
-        at_risk -= unreachable
-    elif away := _held_away(status):
+    # Blobs that are damaged everywhere are among both: a warning tells of those, and neither a start nor a resync mends them.
+    are_all_here = all(row["reachable"] for row in status["members"])
+    lost = unreachable if are_all_here else min(unreachable, status.get("damaged_blobs") or 0)
+    at_risk -= lost
+    if away := unreachable - lost:
         yield Finding(
             severity=Severity.BROKEN,
             what=f"{away} blobs have no reachable copy: their objects answer 503",

@@ -33,7 +33,7 @@ class CoreMetrics:
     def observe(self, member: Member, warnings: Callable[[], list[str]]) -> None:
         """Read the member's numbers when asked. ``warnings``: those of its process, as for ``formed_status``."""
         self._metrics.gauge(
-            "sos_warnings", "Warnings in the status of this node: `sos doctor` there tells them",
+            "sos_warnings", "Warnings of this node, but for links that are down: `sos doctor` there tells them",
             lambda: len(all_warnings(member, warnings())),
         )  # fmt: skip
         self._observe_raft(member)

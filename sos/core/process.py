@@ -397,7 +397,9 @@ class CoreProcess:
         member = self._member
         is_ready = member.leader is not None and await member.is_ready(within_s=_LOOK_S)
         try:
-            return formed_status(self._member, is_ready=is_ready, warnings=self._warnings())
+            return formed_status(
+                self._member, is_ready=is_ready, warnings=self._warnings() + self._link_troubles()
+            )
         except Corruption as error:
             self.stop_now(error)
 
@@ -427,7 +429,7 @@ class CoreProcess:
         return [f"{link.where}: {link.trouble}" for link in links]
 
     def _warnings(self) -> list[str]:
-        """What this node put aside, and troubles of the links that a person has to end."""
+        """What this node put aside, and what else a person has to end; not who is away, which has metrics of its own."""
         is_member = self._member is not None and self._member.contacts.is_listed
         told = returning.warnings(self._disk, self._config.node.data, is_member=is_member)
         if self._member is not None:
@@ -435,7 +437,7 @@ class CoreProcess:
         if self._member is not None and self._member.raft.is_recovering:
             names = ", ".join(member.name for member in self._member.raft.members.members)
             told.append(f"after `sos recover` the first election needs all survivors: {names}")
-        return told + self._link_troubles()
+        return told
 
     async def scrape(self) -> bytes:
         return await self.metrics.scrape(lambda: self._link.connections)

@@ -238,9 +238,9 @@ class Rounds:
         self._propose(RaiseSweepFloor(floor_index=floor))
 
     def _propose(self, command: RaiseLevel | RaiseSweepFloor) -> None:
-        """Unless one of its kind is under way; whoever leads later looks again."""
+        """Unless one of its kind is under way, or disks are full; whoever leads later looks again."""
         kind = type(command)
-        if kind not in self._proposing:
+        if kind not in self._proposing and not self._member.proposer.is_held_up:
             self._proposing[kind] = self._loop.create_task(self._carry_out(command))
 
     async def _carry_out(self, command: RaiseLevel | RaiseSweepFloor) -> None:

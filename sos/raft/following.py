@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Collection
 from typing import Final, assert_never
 
@@ -34,7 +35,7 @@ class Following:
         self._candidacy = candidacy
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
-        self._given_up_term = 0  # of a leader whose entries there was no room for
+        self._given_up_term = 0  # of a leader of whose entries some were left out for want of room
         self._told_commit = 0  # what a leader committed, as far as our log is known to match
         self._verified = (0, 0)  # (term, index): our log matches that leader's up to here
 
@@ -71,25 +72,30 @@ class Following:
         No read passes until a leader has committed an entry of its own term (Raft dissertation 6.4): with a majority full,
         a change of leaders would end all reads. ``spare_bytes``: for a file system that copies on write.
         """
-        log = self._log
-        match judge_append(log, self._core.commit_index(), message):
+        log, wanted = self._log, _up_to_beginning(message)
+        verdict = judge_append(log, self._core.commit_index(), wanted)
+        match verdict:
             case Matched():
                 is_taken = True
             case Rejected():
-                is_taken = self._lacks_beginning(message)
-            case Fresh(cuts=False, skip=skip) if self._lacks_beginning(message):
-                commands = message.commands[skip:]
+                is_taken = self._lacks_beginning(wanted)
+            case Fresh(cuts=False, skip=skip) if self._lacks_beginning(wanted):
+                commands = wanted.commands[skip:]
                 is_taken = log.has_blocks_for(commands) and sum(map(len, commands)) <= spare_bytes
             case _:
                 is_taken = False
         if is_taken:
-            self.on_append(peer, message)
-            return
-        if (
-            message.commands
-        ):  # else each refusal of a later part would have the leader send all again
+            self.on_append(peer, wanted)
+        else:
+            self.only_hear(peer, message.term)
+        # Of entries that are left out nothing more is said: each refusal would have the leader send them again.
+        is_left_out = not is_taken or wanted is not message
+        if is_left_out and not isinstance(verdict, Rejected):
             self._given_up_term = max(self._given_up_term, message.term)
-        self.only_hear(peer, message.term)
+
+    def connected(self) -> None:
+        """A leader may have lost an answer with the connection before."""
+        self._given_up_term = 0
 
     def _lacks_beginning(self, message: m.Append) -> bool:
         """Whether this log is near that leader's, and lacks its first entry; or has it, and the leader may not know."""
@@ -198,6 +204,21 @@ class Following:
                     continue
             self._send(peer, reply)
         return True
+
+
+def _up_to_beginning(message: m.Append) -> m.Append:
+    """Without the entries that follow the first one of its leader's term; the same object if there are none."""
+    count = 0 if message.prev_term == message.term else bisect_left(message.terms, message.term) + 1
+    if count >= len(message.terms):
+        return message
+    return m.Append(
+        message.term,
+        message.commit_index,
+        message.prev_index,
+        message.prev_term,
+        message.terms[:count],
+        message.commands[:count],
+    )
 
 
 def _core_append(

@@ -393,6 +393,7 @@ class RaftNode:
         """A new connection; what was sent over an older one may be lost."""
         self._core.use_clock()
         self._core.set_connected(peer, True)
+        self._following.connected()
         if self._core.is_leader() and self._membership.is_fed(peer):
             self._feed.connected(peer)
             self._feed_due = True

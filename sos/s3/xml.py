@@ -10,6 +10,7 @@ import re
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final, TypeAlias
 
 from lxml import etree
@@ -34,8 +35,15 @@ from sos.s3.refusals import Subject, s3_error_for
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
-_TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: three times what clients send
+_TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
+_ATTRIBUTE: Final = re.compile(rb"=[\s\0]*+[\"']")
+# How a document begins whose markup is written in ASCII's own bytes: not UTF-7 or EBCDIC (XML 1.0, appendix F).
+_COUNTABLE: Final = re.compile(
+    rb"(?:\xef\xbb\xbf|\xff\xfe|\xfe\xff)?[\s\0]*+<"
+    rb"(?!\?xml[^>]*?encoding\s*=\s*[\"'](?!utf-?(?:8|16)|(?:us-)?ascii|iso-8859-|latin|windows-))",
+    re.IGNORECASE,
+)
 _QUOTED_CHARS_MAX: Final = (
     12_000  # of one field of an error: an ordinary canonical request fits in hexadecimal
 )
@@ -90,7 +98,7 @@ def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> etre
     )
     if b"<!DOCTYPE" in data:  # before anything could expand; other encodings are caught below
         raise MalformedXML()
-    if data.count(b"<") > tags_max:  # an element takes thirty times its bytes
+    if not _is_small(data, tags_max):
         raise MalformedXML()
     try:
         top = etree.fromstring(data, parser)
@@ -99,6 +107,13 @@ def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> etre
     if top.getroottree().docinfo.internalDTD is not None or local_name(top) != root:
         raise MalformedXML()
     return top
+
+
+def _is_small(data: bytes, tags_max: int) -> bool:
+    """Whether its tree has at most so many elements, and as many attributes: each takes thirty times its bytes."""
+    if not _COUNTABLE.match(data) or data.count(b"<") > tags_max:
+        return False
+    return next(islice(_ATTRIBUTE.finditer(data), tags_max, None), None) is None
 
 
 def local_name(node: etree._Element) -> str:

@@ -73,6 +73,7 @@ class HolderNotices:
         )
         self._late: dict[NodeId, list[BlobId]] = {}  # of other members
         self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
+        self._told: dict[BlobId, bool] = {}  # the same, of the report under way
         self._is_failing = False
         self._task: asyncio.Task[None] | None = None
 
@@ -87,7 +88,8 @@ class HolderNotices:
     def lost(self, blob: BlobId) -> None:
         """This node has no good copy of ``blob`` any more."""
         with suppress(Unavailable):  # each read of it tells this again
-            if self._own.get(blob, True) and self._self_id in self._holders_of(blob):
+            was_here = self._own.get(blob, self._told.get(blob, True))
+            if was_here and self._self_id in self._holders_of(blob):
                 self._losses.add()
         self._keep(blob, False)
         self._schedule()
@@ -127,8 +129,8 @@ class HolderNotices:
             while self._late or self._own:
                 await asyncio.sleep(_RETRY_S if self._is_failing else _PAUSE_S)
                 late, self._late = self._late, {}
-                own, self._own = self._own, {}
-                await self._report(own)
+                self._told, self._own = self._own, {}
+                await self._report(self._told)
                 for address in self._members.of(frozenset(late)):
                     await self._tell(address, late[address.node])
         finally:

@@ -120,3 +120,17 @@ def test_no_tree_is_built_of_more_elements_than_a_request_can_have() -> None:
         parse_delete(b"<Delete>" + entry + b"<a/>" * 30_000 + b"</Delete>")
     with pytest.raises(MalformedXML):
         parse_complete(complete % (part % 1 + b"<a/>" * 300_000))
+
+
+@pytest.mark.parametrize(
+    ("declaration", "filling"),
+    [
+        (b"", b"<a %s/>" % b" ".join(b'a%d = ""' % number for number in range(50))),
+        (b'<?xml version="1.0" encoding="UTF-7"?>', b"+ADw-a/>" * 50),
+    ],
+    ids=["attributes", "another encoding"],
+)
+def test_nor_of_nodes_that_show_no_bracket(declaration: bytes, filling: bytes) -> None:
+    entry = b"<Object><Key>k</Key></Object>"
+    with pytest.raises(MalformedXML):
+        parse_delete(declaration + b"<Delete>" + entry + filling * 1000 + b"</Delete>")

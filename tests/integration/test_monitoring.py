@@ -145,10 +145,12 @@ def test_a_node_without_a_leader_tells_nothing_of_the_members(cluster: Cluster) 
     text = last.admin("/metrics")[1]
 
     assert "\nsos_raft_has_leader{" in text
+    assert _samples(last, "sos_warnings") == [0]
     assert "\nsos_member_" not in text
     # Full disks may be why nobody leads.
     rules = (DEPLOY / "alerts.yml").read_text()
-    for name in re.findall(r"alert: SosDisk\w+\n +expr: .*?(sos_\w+)", rules):
+    low, full = re.findall(r"alert: SosDisk(?:Low|Full)\n +expr: .*?(sos_\w+)", rules)
+    for name in (low, full):
         assert f"\n{name}{{" in text, name
     for node in others:
         cluster.start_node(node)

@@ -909,6 +909,31 @@ def test_a_full_member_follows_into_a_new_term_only_from_near(
     assert _raft(full)._log.last_index == (_raft(heir)._log.last_index if follows else before)
 
 
+@pytest.mark.parametrize("is_answer_lost", [False, True])
+def test_a_full_member_takes_a_terms_first_entry_without_what_follows(is_answer_lost: bool) -> None:
+    """Scenario 37: gateways send again what the last leader had, and that need not fit."""
+    bed, old, (full, heir) = _ready()
+    _fill(full)
+    raft, log = _raft(heir), _raft(full)._log
+    raft._feed._settings = replace(
+        raft._feed._settings, part_bytes=1 << 18, unacked_bytes_max=1 << 22
+    )
+    bed.write(old)
+    bed.world.run_for(0.3)
+    old.kill()
+    assert bed.world.wait_for(lambda: raft.is_leader, 5.0, step_s=0.00005)
+    first = raft._log.last_index
+
+    bed.write(heir, padding=20_000)
+    if is_answer_lost:
+        assert bed.world.wait_for(lambda: log.last_index >= first, 5.0, step_s=0.00001)
+        assert raft.commit_index < first
+        bed.network.reset(full.name, heir.name)
+    bed.world.run_for(5.0)
+
+    assert (raft.commit_index, log.last_index) == (first, first)
+
+
 def test_a_full_member_replaces_no_entry_for_a_new_term() -> None:
     """P19: a cut begins a segment."""
     bed, old, others = _ready()

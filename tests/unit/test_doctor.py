@@ -212,8 +212,8 @@ def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
 
 def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
     rows = [_row("n1"), _row("n2"), _row("n3", reachable=False)]
-    found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1))
-    assert "no reachable copy" not in str(found)
+    found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1, blobs_at_risk=1))
+    assert "1 blobs" not in str(found)
 
 
 def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:

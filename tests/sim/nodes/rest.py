@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.blob.checking import Expected, State, check_replica
-from sos.blob.layout import blob_id_of_name
+from sos.blob.layout import BEGUN, blob_id_of_name
 from sos.catalog.audit import audit
 from sos.catalog.model import BlobId
 from sos.catalog.store import verify_snapshot
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 _READ_S: Final = 60.0
 _SCRUBBED_S: Final = 120.0
+_FORGOTTEN_S: Final = (
+    1300.0  # an interrupted copy is looked at every ten minutes, and goes at the second look
+)
 _SWEPT_S: Final = (
     90.0  # orphans grow old, the floor rises, a sweep comes by, files lose their names
 )
@@ -35,7 +38,10 @@ def read_all(cluster: Cluster, clients: Clients) -> None:
 def check_at_rest(cluster: Cluster) -> None:
     """P11 and P14 on every machine."""
     watch = cluster.watch
-    if not cluster.world.wait_for(lambda: not _garbage(cluster), _SWEPT_S, step_s=1.0):
+    is_clean = cluster.world.wait_for(lambda: not _garbage(cluster), _SWEPT_S, step_s=1.0)
+    if not is_clean and any(map(_has_begun_copies, cluster.machines.values())):
+        is_clean = cluster.world.wait_for(lambda: not _garbage(cluster), _FORGOTTEN_S, step_s=10.0)
+    if not is_clean:
         watch.fail("P14", f"after the sweep: {_garbage(cluster)}")
     chains: dict[int, bytes] = {}
     for machine in cluster.machines.values():
@@ -92,6 +98,10 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
                 if checked.state is not State.SOUND:
                     bad.append(f"{name} at {machine.name}: {checked.why}")
     return bad
+
+
+def _has_begun_copies(machine: Machine) -> bool:
+    return bool(machine.disk.listing(f"{machine.blobs}/{BEGUN}"))
 
 
 def _garbage(cluster: Cluster) -> str:
