@@ -19,9 +19,8 @@ from sos.telemetry import log
 _TELL_S: Final = 2.0  # an unchanged state is told again: a peer may have just connected
 _REQUEST_BYTES: Final = 8
 _REQUESTS_KEPT: Final = 8
-_REPEAT_S: Final = (
-    12.0  # so long a request is told again; `sos scrub` waits a little longer for a node to begin
-)
+# So long a request is told again; `sos scrub` waits a little longer for a node to begin.
+_REPEAT_S: Final = 12.0
 
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
@@ -54,9 +53,8 @@ class Scrubs:
         self._now_job: int | None = None
         self._wanted: str | None = None  # a request that no job has begun for yet
         self._request: str | None = None  # the newest one that a job began for
-        self._requests: deque[str] = deque(
-            maxlen=_REQUESTS_KEPT
-        )  # the newest pass stands for them all
+        # The newest pass stands for them all.
+        self._requests: deque[str] = deque(maxlen=_REQUESTS_KEPT)
         self._repeated: tuple[str, float] | None = None  # asked for here: a request, and until when
         self._error: str | None = None  # what ended that job before its time
         self._values: dict[str, Any] = {}
@@ -78,9 +76,8 @@ class Scrubs:
         if state != self._told or now - self._told_at >= _TELL_S:
             self._broadcast(messages.encode_scrub_state(state))
             self._told, self._told_at = state, now
-            if (
-                self._repeated is not None and now < self._repeated[1]
-            ):  # a peer may have just connected
+            # A peer may have just connected.
+            if self._repeated is not None and now < self._repeated[1]:
                 self._broadcast(messages.encode_scrub_request(self._repeated[0]))
 
     def _paced_ended(self, is_done: bool, values: dict[str, Any]) -> None:

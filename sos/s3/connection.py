@@ -296,9 +296,8 @@ class Connection(asyncio.Protocol):
                 await self._finish_body(body)
                 if not self._must_close:  # else its end must know whether more of the body comes
                     self._body = None
-                    if (
-                        self._pending
-                    ):  # pipelined: a refusal waits for nothing, and others need their turn
+                    # Pipelined: a refusal waits for nothing, and others need their turn.
+                    if self._pending:
                         await asyncio.sleep(0)
         except WireError as error:
             self._must_close = True

@@ -44,9 +44,8 @@ _COUNTABLE: Final = re.compile(
     rb"(?!\?xml[^>]*?encoding\s*=\s*[\"'](?!utf-?(?:8|16)|(?:us-)?ascii|iso-8859-|latin|windows-))",
     re.IGNORECASE,
 )
-_QUOTED_CHARS_MAX: Final = (
-    12_000  # of one field of an error: an ordinary canonical request fits in hexadecimal
-)
+# Of one field of an error: an ordinary canonical request fits in hexadecimal.
+_QUOTED_CHARS_MAX: Final = 12_000
 
 # Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
 _SPECIAL: Final = re.compile('[&<>"\r\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]')
