@@ -35,9 +35,8 @@ _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one be
 _STRANGER_BUFFER_BYTES: Final = (
     FRAME_HEAD.size + HEAD_BYTES_MAX
 )  # until the other side proved itself
-_UNREAD_OF_STRANGER_MAX: Final = (
-    2  # frames: its hello and its proof; cutting empty ones costs a second for each MiB
-)
+# Frames: its hello and its proof. Cutting empty ones costs a second for each MiB.
+_UNREAD_OF_STRANGER_MAX: Final = 2
 _BUFFER_BYTES: Final = 32 * KIB
 _RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP slows the sender
 _SENDING_BYTES_MAX: Final = 1 * MIB
