@@ -20,9 +20,8 @@ if TYPE_CHECKING:
 
 _READ_S: Final = 60.0
 _SCRUBBED_S: Final = 120.0
-_FORGOTTEN_S: Final = (
-    1300.0  # an interrupted copy is looked at every ten minutes, and goes at the second look
-)
+# An interrupted copy is looked at every ten minutes, and goes at the second look.
+_FORGOTTEN_S: Final = 1300.0
 _SWEPT_S: Final = (
     90.0  # orphans grow old, the floor rises, a sweep comes by, files lose their names
 )
@@ -38,11 +37,8 @@ def read_all(cluster: Cluster, clients: Clients) -> None:
 def check_at_rest(cluster: Cluster) -> None:
     """P11 and P14 on every machine."""
     watch = cluster.watch
-    is_clean = cluster.world.wait_for(lambda: not _garbage(cluster), _SWEPT_S, step_s=1.0)
-    if not is_clean and any(map(_has_begun_copies, cluster.machines.values())):
-        is_clean = cluster.world.wait_for(lambda: not _garbage(cluster), _FORGOTTEN_S, step_s=10.0)
-    if not is_clean:
-        watch.fail("P14", f"after the sweep: {_garbage(cluster)}")
+    _wait_clean(cluster, _SWEPT_S, step_s=1.0, with_begun=False)
+    _wait_clean(cluster, _FORGOTTEN_S, step_s=10.0, with_begun=True)
     chains: dict[int, bytes] = {}
     for machine in cluster.machines.values():
         store = machine.store
@@ -100,22 +96,27 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
     return bad
 
 
-def _has_begun_copies(machine: Machine) -> bool:
-    return bool(machine.disk.listing(f"{machine.blobs}/{BEGUN}"))
+def _wait_clean(cluster: Cluster, seconds: float, *, step_s: float, with_begun: bool) -> None:
+    """P14. ``with_begun``: interrupted copies count as files, too."""
+
+    def garbage() -> str:
+        found = (_garbage_of(one, with_begun=with_begun) for one in cluster.machines.values())
+        return "; ".join(filter(None, found))
+
+    if not cluster.world.wait_for(lambda: not garbage(), seconds, step_s=step_s):
+        cluster.watch.fail("P14", f"after the sweep: {garbage()}")
 
 
-def _garbage(cluster: Cluster) -> str:
+def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
     """What differs between a catalog's blobs and the files beside it; empty if nothing does."""
-    return "; ".join(filter(None, map(_garbage_of, cluster.machines.values())))
-
-
-def _garbage_of(machine: Machine) -> str:
     store = machine.store
     if store is None:
         return f"{machine.name} is down"
     with store.view() as view:
         named = {bytes(record.blob) for record in view.blobs(limit=100_000)}
     names = [path for path in machine.disk.names if path.startswith(f"{machine.blobs}/")]
+    if not with_begun:
+        names = [path for path in names if not path.startswith(f"{machine.blobs}/{BEGUN}/")]
     found = {blob_id_of_name(path.rpartition("/")[2]) for path in names if has_file(machine, path)}
     files = {bytes(blob) for blob in found if blob is not None}
     problems = []
