@@ -165,9 +165,8 @@ def open_listener(
     resolved.sort(key=lambda found: found[0] != socket.AF_INET)  # what most clients try
     listener = socket.socket(resolved[0][0], socket.SOCK_STREAM)
     try:
-        listener.setsockopt(
-            socket.SOL_SOCKET, socket.SO_REUSEADDR, 1
-        )  # past connections in TIME_WAIT
+        # Past connections in TIME_WAIT.
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         _bind(listener, resolved[0][4], patience_s)
         listener.listen(LISTEN_BACKLOG)
     except OSError as error:

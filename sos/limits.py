@@ -23,9 +23,8 @@ JOURNAL_SEGMENT_BYTES: Final = 64 * MIB
 JOURNAL_KEPT_BYTES_MIN: Final = 1 * GIB  # a member that was away this long catches up by log
 JOURNAL_KEPT_BYTES_MAX: Final = 8 * GIB  # while a snapshot is being served
 
-BLOB_RESERVE_BYTES: Final = (
-    256 * MIB
-)  # no blob write begins below this: journal and catalog share the disk
+# No blob write begins below this: journal and catalog share the disk.
+BLOB_RESERVE_BYTES: Final = 256 * MIB
 
 # --- time, in seconds ---------------------------------------------------------------------------
 ELECTION_S_MIN: Final = 0.5
@@ -76,9 +75,8 @@ SNAPSHOT_COPIES_MAX: Final = 2
 
 # A terabyte in 30 hours, and 1 % of what a slow disk gives: rot grows over months (a setting, `scrub-bytes-s`).
 SCRUB_BYTES_S: Final = 10 * MIB
-SCRUB_FILE_BYTES_MIN: Final = (
-    128 * KIB
-)  # what a small replica counts as: a seek costs a disk as much
+# What a small replica counts as: a seek costs a disk as much.
+SCRUB_FILE_BYTES_MIN: Final = 128 * KIB
 SCRUB_PERIOD_S: Final = 24 * 3600.0  # from the end of one paced pass to the start of the next
 SCRUB_START_S: Final = 300.0  # a node that just started has its log and its blobs to catch up with
 SCRUB_PARALLEL: Final = 2  # unpaced: one waits for the disk while the other computes
@@ -92,9 +90,8 @@ OBJECT_BYTES_MAX: Final = 5 * GIB  # one PutObject (S3 API: PutObject)
 PARTS_MAX: Final = 10_000  # of a multipart upload (UG: qfacts)
 PART_BYTES_MIN: Final = 5 * MIB  # but of the last one
 MULTIPART_BYTES_MAX: Final = 50 * 1000**4  # of an object uploaded in parts
-FINISHED_UPLOAD_MS: Final = (
-    24 * 3600 * 1000
-)  # how long a Complete or Abort is answered again the same
+# How long a Complete or Abort is answered again the same.
+FINISHED_UPLOAD_MS: Final = 24 * 3600 * 1000
 PARTS_RELEASED_MAX: Final = 256  # of forgotten objects, with each log entry: about 5 ms
 KEY_BYTES_MAX: Final = 1024
 METADATA_BYTES_MAX: Final = 2048
@@ -104,9 +101,8 @@ LIST_KEYS_MAX: Final = 1000
 DELETE_KEYS_MAX: Final = 1000
 XML_BYTES_MAX: Final = 8 * MIB
 XML_CONFIG_BYTES_MAX: Final = 1 * MIB
-STREAMED_BYTES_MAX: Final = (
-    24 * MIB
-)  # blocks of answers in a gateway's memory: 100 clients that did not read 32 MiB each held 400 MiB for 20 s
+# Blocks of answers in a gateway's memory: 100 clients that did not read 32 MiB each held 400 MiB for 20 s.
+STREAMED_BYTES_MAX: Final = 24 * MIB
 # Connections that wait while a gateway restarts, or while thousands come at once: who finds the queue full tries again after
 # 1, 3 and 7 seconds. Linux takes no more than `net.core.somaxconn`, by default 4,096.
 LISTEN_BACKLOG: Final = 4096

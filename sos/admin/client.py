@@ -38,14 +38,14 @@ class AdminAnswer:
     def words(self) -> str:
         """What it says, as one short line: it may come from anybody."""
         said = self.field("error") or self.body
-        return printable(" ".join(str(said)[:_WORDS_CHARS_MAX].split()))
+        return for_terminal(" ".join(str(said)[:_WORDS_CHARS_MAX].split()))
 
     def field(self, name: str) -> Any:  # noqa: ANN401 - JSON
         """Of a document; None if it is not there."""
         return self.body.get(name) if isinstance(self.body, dict) else None
 
 
-def printable(text: str) -> str:
+def for_terminal(text: str) -> str:
     """What others wrote, for a terminal: control characters as escapes."""
     return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
 

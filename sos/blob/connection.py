@@ -32,9 +32,8 @@ Buffer = bytes | bytearray | memoryview
 _CORE_HELLO: Final = b"SOSN"  # how a core begins that dialed here by mistake (sos.raft.handshake)
 # Longer than the hello that it waits for, so it knows that this is no node port. Other strangers hear nothing.
 _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
-_STRANGER_BUFFER_BYTES: Final = (
-    FRAME_HEAD.size + HEAD_BYTES_MAX
-)  # until the other side proved itself
+# Until the other side proved itself.
+_STRANGER_BUFFER_BYTES: Final = FRAME_HEAD.size + HEAD_BYTES_MAX
 # Frames: its hello and its proof. Cutting empty ones costs a second for each MiB.
 _UNREAD_OF_STRANGER_MAX: Final = 2
 _BUFFER_BYTES: Final = 32 * KIB

@@ -343,9 +343,8 @@ class BlobFiles:
         try:
             found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
         except OSError:
-            self._sync_names(
-                path
-            )  # a directory that is gone ends the process, one that cannot be read does not
+            # A directory that is gone ends the process, one that cannot be read does not.
+            self._sync_names(path)
             raise
         joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
         # On a disk that stalls, 256 syncs take longer than the leader waits: a second attempt has few left.

@@ -24,9 +24,8 @@ from sos.disk import Disk, File, SystemFile
 from sos.errors import SHORTAGE_ERRNOS, Corruption, Unavailable
 from sos.limits import BLOCK_BYTES, KIB
 
-WHOLE_FILE_BYTES_MAX: Final = file_bytes(
-    BLOCK_BYTES
-)  # one block: read by one call, in the job that opens
+# One block: read by one call, in the job that opens.
+WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # read first: table and footer of up to 1 GiB
 # The disk cannot read it, or the file system found its own notes about the file damaged.
 _DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)

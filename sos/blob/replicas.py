@@ -35,9 +35,8 @@ from sos.limits import (
 )
 from sos.telemetry import log
 
-PIECE_BYTES: Final = (
-    512 * KIB
-)  # divides a block; large enough that frames and thread hops cost little
+# Divides a block; large enough that frames and thread hops cost little.
+PIECE_BYTES: Final = 512 * KIB
 _SHORT_PIECE_BYTES: Final = 128 * KIB  # worth its frame: does not wait for the next chunk
 _PIECE_S_MAX: Final = 4.0
 _WINDOW_BYTES_MAX: Final = 8 * MIB  # queued for one member of one write

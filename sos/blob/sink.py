@@ -310,9 +310,8 @@ class BlobSink:
             tail = encode_tail(self._blob_id, self._checksums)
             self._file.pwrite(tail, self._offset)
             if self._is_copy:
-                self._file.truncate(
-                    self._offset + len(tail)
-                )  # what went before may have been longer
+                # What went before may have been longer.
+                self._file.truncate(self._offset + len(tail))
             hit("put.spool.written")
             self._file.fsync()
             hit("put.spool.synced")

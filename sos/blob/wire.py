@@ -37,9 +37,8 @@ MAC_BYTES: Final = 16
 FRAME_HEAD: Final = struct.Struct(">BI")
 CRC: Final = struct.Struct(">Q")
 _END: Final = struct.Struct(">QQ")
-HEAD_BYTES_MAX: Final = (
-    8 * KIB
-)  # of every frame but DATA; also all that a stranger may make us hold
+# Of every frame but DATA; also all that a stranger may make us hold.
+HEAD_BYTES_MAX: Final = 8 * KIB
 DATA_BYTES_MAX: Final = BLOCK_BYTES
 _NODE_BYTES_MAX: Final = 64
 

@@ -285,6 +285,11 @@ def generation_directory(directory: Path, generation: int) -> Path:
     return directory / str(generation)
 
 
+def has_pointer(directory: Path) -> bool:
+    """Whether a catalog was made there, sound or not."""
+    return os.path.lexists(directory / POINTER)
+
+
 def read_pointer(directory: Path) -> int:
     """The generation in use. Raises: FileNotFoundError, Corruption."""
     text = (directory / POINTER).read_bytes()

@@ -10,14 +10,12 @@ from typing import Final, NamedTuple, NewType
 
 from sos.values import value
 
-BlobId = NewType(
-    "BlobId", bytes
-)  # 16 bytes: applied index when the upload began (8, big-endian) + 8 (``blob/ids.py``)
+# 16 bytes: applied index when the upload began (8, big-endian) + 8 (``blob/ids.py``).
+BlobId = NewType("BlobId", bytes)
 RequestId = NewType("RequestId", bytes)  # 16 bytes: gateway session (8) + counter (8, big-endian)
 AccessKeyId = NewType("AccessKeyId", str)
-NodeId = NewType(
-    "NodeId", str
-)  # "name@incarnation", incarnation = 16 hex digits; Raft counts by this
+# "name@incarnation", incarnation = 16 hex digits; Raft counts by this.
+NodeId = NewType("NodeId", str)
 UploadId = NewType("UploadId", bytes)  # 16 bytes: position number (8, big-endian) + 8 random
 AccountId = NewType("AccountId", str)  # canonical id, 64 hex digits; "": the root account
 VersionNumber = NewType("VersionNumber", int)  # ``Position.number`` of the write; 0 is "null"
@@ -239,9 +237,8 @@ class PartRecord:
     md5: bytes
     modified_ms: int
     sent: Checksum | None  # what the client sent with it
-    whole: (
-        Checksum | None
-    )  # what a FULL_OBJECT checksum is combined from; None: the upload is COMPOSITE
+    # What a FULL_OBJECT checksum is combined from; None: the upload is COMPOSITE.
+    whole: Checksum | None
 
 
 class Expiry(NamedTuple):

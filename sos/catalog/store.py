@@ -24,6 +24,7 @@ from sos.catalog.environment import (
     copy_environment,
     failed_check,
     generation_directory,
+    has_pointer,
     live_bytes,
     make_generation,
     meaning_of,
@@ -89,7 +90,7 @@ class CatalogStore:
         """
         path = Path(directory)
         path.mkdir(mode=0o700, exist_ok=True)
-        if (path / "current").exists():
+        if has_pointer(path):
             raise FileExistsError(f"{path} holds a catalog")
         generation = make_generation(path, _FIRST_GENERATION)
         try:

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import ask_document, printable
+from sos.admin.client import ask_document, for_terminal
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import admin_option, fail
 from sos.config import Address
@@ -40,7 +40,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
         kind = "root" if row["root"] else "user"
         state = "enabled" if row["enabled"] else "revoked"
         names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-        table.add_row(*(escape(printable(cell)) for cell in (*names, kind, state, _may(row))))
+        table.add_row(*(escape(for_terminal(cell)) for cell in (*names, kind, state, _may(row))))
     Console().print(table)
 
 

@@ -11,7 +11,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, ask_document, printable
+from sos.admin.client import AdminUnreachable, ask_document, for_terminal
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
@@ -57,7 +57,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
     else:
         _show(console, rows)
         for problem in problems:
-            console.print(printable(problem), soft_wrap=True, markup=False)
+            console.print(for_terminal(problem), soft_wrap=True, markup=False)
     if problems:
         raise SystemExit(1)
 
@@ -177,7 +177,7 @@ def _show(console: Console, rows: list[dict[str, Any]]) -> None:
         names = sorted({name for row in rows for name in row.get(field, ())})
         if names:
             text = f"{what} damaged on all members: {', '.join(names)}"
-            console.print(printable(text), soft_wrap=True, markup=False)
+            console.print(for_terminal(text), soft_wrap=True, markup=False)
 
 
 def _read(row: dict[str, Any]) -> str:

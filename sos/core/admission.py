@@ -89,7 +89,7 @@ class Situation:
 
     def can_commit(self, members: MemberList) -> bool:
         """Whether a majority of ``members`` is connected and takes entries."""
-        return len(members.nodes & self.connected - self.disk_full) >= members.majority
+        return members.is_majority(self.connected - self.disk_full)
 
     def stops_writes(self, members: MemberList) -> bool:
         """Whether new blobs find their write quorum under the list in force, and would not under ``members``."""

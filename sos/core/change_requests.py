@@ -79,9 +79,8 @@ class ChangeRequests:
         change = parse_change(document)
         answer = self._own_end(change) or await self._nowhere(change)
         answer = answer or await self._ask_leader(change)
-        answer = (
-            self._own_end(change) or answer
-        )  # it may have come meanwhile, with the end of every link
+        # It may have come meanwhile, with the end of every link.
+        answer = self._own_end(change) or answer
         return {
             "state": answer.state.value,
             "reason": answer.reason,

@@ -65,12 +65,10 @@ class Contacts:
         peers: Peers,
     ) -> None:
         self.newcomers = Newcomers(clock=clock)
-        self.relocated = Newcomers(
-            clock=clock
-        )  # members, this node too, whose list entry may have other ports than they do
-        self.expected: dict[
-            str, str
-        ] = {}  # a node that is to be added: looked for, so that it can be said what is wrong
+        # Members, this node too, whose list entry may have other ports than they do.
+        self.relocated = Newcomers(clock=clock)
+        # A node that is to be added: looked for, so that it can be said what is wrong.
+        self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
         self._node = node
         self._own = OwnAddress(config.node)
@@ -121,7 +119,7 @@ class Contacts:
     def are_enough(self, peers: Collection[str]) -> bool:
         """Whether this node, a member, is a majority together with ``peers``."""
         members = self._raft.members
-        return self.is_listed and len(members.nodes & {*peers, self._node}) >= members.majority
+        return self.is_listed and members.is_majority({*peers, self._node})
 
     def may_elect(self, index: int, term: int) -> bool:
         """Whether this node helps a log with that end to lead, be it its own.

@@ -151,13 +151,16 @@ class CoreMetrics:
             lambda: _file_bytes(member.data / "journal"),
         )  # fmt: skip
 
-    async def scrape(self, gateways: Callable[[], Iterable[Connection]]) -> bytes:
-        """The whole node in Prometheus' text format, as it was at some moment after this call. Who ask together share one page."""
+    async def scrape(self, gateways: Iterable[Connection]) -> bytes:
+        """The whole node in Prometheus' text format, as it was at some moment after this call. Who ask together share one page.
+
+        ``gateways`` is gone through only then: give a live collection.
+        """
         loop, asked_after = asyncio.get_running_loop(), self._count
         async with self._scraping:
             if self._page_of <= asked_after:
                 await asyncio.sleep(self._next_s - loop.time())
-                self._page = await self._scrape(gateways())
+                self._page = await self._scrape(gateways)
                 self._page_of = self._count
                 self._next_s = loop.time() + _REST_S
             return self._page

@@ -440,7 +440,7 @@ class CoreProcess:
         return told
 
     async def scrape(self) -> bytes:
-        return await self.metrics.scrape(lambda: self._link.connections)
+        return await self.metrics.scrape(self._link.connections)
 
     def root_secret_key(self) -> str | None:
         return None if self._member is None else self._member.record.root_secret_key

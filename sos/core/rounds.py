@@ -115,10 +115,9 @@ class Rounds:
     def _is_held_up_by_full_disks(self) -> bool:
         """Whether the members within reach are a majority, and those of them that take entries are none."""
         node = self._member
-        members = node.raft.members
-        here = [NodeId(one) for one in members.nodes & {*node.connected(), node.node}]
-        full = [one for one in here if (disk := node.peers.disk(one)) and disk.is_full]
-        return len(here) - len(full) < members.majority <= len(here)
+        members, here = node.raft.members, {*node.connected(), node.node}
+        full = {one for one in here if (disk := node.peers.disk(NodeId(one))) and disk.is_full}
+        return members.is_majority(here) and not members.is_majority(here - full)
 
     def _look_for_risk(self, views: list[MemberView]) -> None:
         """How many blobs the members that are connected hold too few copies of."""

@@ -51,8 +51,7 @@ class Scrubs:
         self._ids = ids
         self._paced_job: int | None = None
         self._now_job: int | None = None
-        self._wanted: str | None = None  # a request that no job has begun for yet
-        self._request: str | None = None  # the newest one that a job began for
+        self._is_wanted = False  # no job has begun for the newest request yet
         # The newest pass stands for them all.
         self._requests: deque[str] = deque(maxlen=_REQUESTS_KEPT)
         self._repeated: tuple[str, float] | None = None  # asked for here: a request, and until when
@@ -66,11 +65,11 @@ class Scrubs:
         """Start what is due, tell the peers what is new."""
         if self._paced_job is None:
             self._paced_job = self._start_job("scrub", {}, self._paced_ended)
-        if self._wanted is not None and self._now_job is None:
+        if self._is_wanted and self._now_job is None:
             self._now_job = self._start_job("scrub_now", {}, self._now_ended)
             if self._now_job is not None:
-                self._request, self._wanted, self._error = self._wanted, None, None
-                log.info("core.scrub.started", request=self._request)
+                self._is_wanted, self._error = False, None
+                log.info("core.scrub.started", request=self._requests[-1])
         now = self._clock.monotonic()
         state = self.own()
         if state != self._told or now - self._told_at >= _TELL_S:
@@ -89,7 +88,7 @@ class Scrubs:
             self._values = values
             return
         self._error = str(values.get("error", "it ended early"))
-        log.warning("core.scrub.failed", request=self._request, why=self._error)
+        log.warning("core.scrub.failed", why=self._error)
 
     def progress(self, job_id: int, values: dict[str, Any]) -> None:
         """A running job said how far it is."""
@@ -102,10 +101,9 @@ class Scrubs:
 
         While a pass that was asked for runs here, it is that one's: asking twice reads once.
         """
-        request = self._wanted or (self._request if self._now_job is not None else None)
-        if request is None:
-            request = self._wanted = self._ids.random_bytes(_REQUEST_BYTES).hex()
-            self._requests.append(request)
+        if self._is_done():
+            self._want(self._new_request())
+        request = self._requests[-1]
         self._repeated = (request, self._clock.monotonic() + _REPEAT_S)
         self._broadcast(messages.encode_scrub_request(request))
         self.update()
@@ -113,14 +111,23 @@ class Scrubs:
 
     def start_here(self) -> None:
         """A pass of this node alone, after the one that may be running."""
-        self.take_request(self._ids.random_bytes(_REQUEST_BYTES).hex())
+        self.take_request(self._new_request())
 
     def take_request(self, request: str) -> None:
         """A peer was asked by a person."""
         if request not in self._requests:
-            self._requests.append(request)
-            self._wanted = request
+            self._want(request)
             self.update()
+
+    def _new_request(self) -> str:
+        return self._ids.random_bytes(_REQUEST_BYTES).hex()
+
+    def _want(self, request: str) -> None:
+        self._requests.append(request)
+        self._is_wanted = True
+
+    def _is_done(self) -> bool:
+        return not self._is_wanted and self._now_job is None
 
     def take_state(self, peer: NodeId, state: dict[str, Any]) -> None:
         self._heard[peer] = _Heard(at=self._clock.monotonic(), state=state)
@@ -133,9 +140,9 @@ class Scrubs:
         """
         return {
             **self._values,
-            "request": self._wanted or self._request,
+            "request": self._requests[-1] if self._requests else None,
             "requests": list(self._requests),
-            "is_done": self._wanted is None and self._now_job is None,
+            "is_done": self._is_done(),
             "error": self._error,
         }
 

@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 
 from sos import suspicion
 from sos.catalog.codec import decode_formation
-from sos.catalog.environment import COMPACTED_FILE, LmdbError
+from sos.catalog.environment import COMPACTED_FILE, LmdbError, has_pointer
 from sos.catalog.model import FormationRecord, NodeId
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
@@ -151,7 +151,7 @@ def write_root_keys(data: str, record: FormationRecord) -> str:
 
 
 def has_catalog(directory: DataDirectory) -> bool:
-    return os.path.lexists(os.path.join(directory.part("catalog"), "current"))
+    return has_pointer(Path(directory.part("catalog")))
 
 
 def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:

@@ -104,9 +104,8 @@ class NodeState:
     members: tuple[MemberState, ...] = ()
     write_quorum: int = 1
     is_disk_low: bool = False
-    others: tuple[
-        MemberState, ...
-    ] = ()  # no members, but blobs may be fetched from or brought to them
+    # No members, but blobs may be fetched from or brought to them.
+    others: tuple[MemberState, ...] = ()
     is_removed: bool = False  # the node was removed from the cluster, and ends
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog

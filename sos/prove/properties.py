@@ -255,9 +255,8 @@ def find_plain(group: list[Op], one: Property) -> Violation | None:
     believed = {*_BY_THEMSELVES, *_WRITTEN, one, NEEDS.get(one, one)}
     try:
         history = list(_weaken(group, believed, frozenset()))
-        found = shortest(
-            history, is_thorough=one not in EXTRAS
-        )  # over several keys it may take minutes
+        # Over several keys it may take minutes.
+        found = shortest(history, is_thorough=one not in EXTRAS)
     except Undecided:
         return None
     return None if found is None else _in_own_words(found, group)

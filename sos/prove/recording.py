@@ -235,9 +235,8 @@ class Cell:
     def refused_but_seen(self) -> Iterable[tuple[Op, Op]]:
         """Writes that were refused, each with an answer that shows it all the same."""
         writes = [op for op in self.ops if op.kind in WRITES and op.value]
-        done = {
-            op.value for op in writes if op.answer not in _REFUSALS
-        }  # two may complete one upload
+        # Two may complete one upload.
+        done = {op.value for op in writes if op.answer not in _REFUSALS}
         refused = {op.value: op for op in writes if op.value not in done}
         for op in self.ops:
             if refused and op.kind in READS and op.returned is not None:

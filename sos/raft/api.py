@@ -43,9 +43,8 @@ class LogEntry:
     payload: bytes
 
 
-Entry: TypeAlias = tuple[
-    bytes, int, int
-]  # command, index, term: what the library reads by position
+# Command, index, term: what the library reads by position.
+Entry: TypeAlias = tuple[bytes, int, int]
 
 
 class Log(Protocol):
@@ -164,9 +163,8 @@ class RaftSettings:
     commit_s_max: float = COMMIT_S_MAX
     batch_bytes: int = RAFT_BATCH_BYTES
     unacked_bytes_max: int = PEER_UNACKED_BYTES_MAX
-    part_bytes: int = (
-        512 * KIB
-    )  # of old entries for one peer in one turn: 0.8 ms of the leader's loop
+    # Of old entries for one peer in one turn: 0.8 ms of the leader's loop.
+    part_bytes: int = 512 * KIB
     part_rest_s: float = 0.003  # between two parts for one that can wait: clients need the leader
     learner_rest_s: float = 0.02  # the same for a learner: about the time in which it applies one
     proposals_max: int = PROPOSALS_QUEUED_MAX
@@ -178,9 +176,8 @@ class RaftSettings:
     # needs the disk waits for space instead of ending the process. 0: it is never asked.
     entry_room_bytes: int = 0
     vote_room_bytes: int = 0
-    uncommitted_entries_max: int = (
-        2 * PROPOSALS_QUEUED_MAX
-    )  # a leader without quorum must not fill the log
+    # A leader without quorum must not fill the log.
+    uncommitted_entries_max: int = 2 * PROPOSALS_QUEUED_MAX
 
 
 @value()

@@ -29,9 +29,8 @@ from sos.raft.handshake import (
 
 # Above what Raft sends unacknowledged, so that only a peer that stopped reading ever meets it.
 OUTPUT_BYTES_MAX: Final = 2 * PEER_UNACKED_BYTES_MAX
-_FLUSH_BYTES: Final = (
-    1 * MIB
-)  # start writing before the turn ends: the kernel and the peer work meanwhile
+# Start writing before the turn ends: the kernel and the peer work meanwhile.
+_FLUSH_BYTES: Final = 1 * MIB
 
 
 class Stage(Enum):

@@ -30,9 +30,8 @@ class _Peer:
     lingers_until_s: float = 0.0
     lingers_until_index: int = 0
     unacked_bytes: int = 0
-    sent: deque[tuple[int, int]] = field(
-        default_factory=deque
-    )  # (last index, bytes) of each append
+    # (last index, bytes) of each append.
+    sent: deque[tuple[int, int]] = field(default_factory=deque)
 
     def clear(self) -> None:
         self.unacked_bytes = 0

@@ -12,7 +12,7 @@ from sos.raft.api import Log, NodeId
 from sos.raft.candidacy import Candidacy
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
-from sos.raft.sanitize import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
+from sos.raft.sanitize import Fresh, Matched, Rejected, Verdict, WouldCutCommitted, judge_append
 
 _NEAR_ENTRIES: Final = 1024  # a full member that lacks more would only use up its last room
 
@@ -42,11 +42,18 @@ class Following:
     # --- what leaders send ------------------------------------------------------------------------
     def on_append(self, peer: NodeId, message: m.Append) -> None:
         """Let only that part of an append reach the core which is new."""
+        if not self._is_outdated(peer, message.term):
+            self._follow(peer, message, judge_append(self._log, self._core.commit_index(), message))
+
+    def _is_outdated(self, peer: NodeId, term: int) -> bool:
+        """Whether ``peer`` leads an earlier term; it is told so."""
+        if term >= self._core.term():
+            return False
+        self._send(peer, m.NewerTerm(self._core.term()))
+        return True
+
+    def _follow(self, peer: NodeId, message: m.Append, verdict: Verdict) -> None:
         core = self._core
-        if message.term < core.term():
-            self._send(peer, m.NewerTerm(core.term()))
-            return
-        verdict = judge_append(self._log, core.commit_index(), message)
         match verdict:
             case Rejected():
                 core.receive(peer, _core_append(message, message.prev_index, message.prev_term, ()))
@@ -72,6 +79,8 @@ class Following:
         No read passes until a leader has committed an entry of its own term (Raft dissertation 6.4): with a majority full,
         a change of leaders would end all reads. ``spare_bytes``: for a file system that copies on write.
         """
+        if self._is_outdated(peer, message.term):
+            return
         log, wanted = self._log, _up_to_beginning(message)
         verdict = judge_append(log, self._core.commit_index(), wanted)
         match verdict:
@@ -85,7 +94,7 @@ class Following:
             case _:
                 is_taken = False
         if is_taken:
-            self.on_append(peer, wanted)
+            self._follow(peer, wanted, verdict)
         else:
             self.only_hear(peer, message.term)
         # Of entries that are left out nothing more is said: each refusal would have the leader send them again.
@@ -112,8 +121,7 @@ class Following:
         missing, and then it goes back. No silence either: a leader that a majority does not answer steps down, and
         with a majority of full disks it was elected again every two seconds.
         """
-        if term < self._core.term():
-            self._send(peer, m.NewerTerm(self._core.term()))
+        if self._is_outdated(peer, term):
             return
         self._core.heartbeat_from(peer, term)
         self._candidacy.heard_leader()
@@ -141,8 +149,7 @@ class Following:
     def on_need_snapshot(self, peer: NodeId, message: m.NeedSnapshot) -> bool:
         """A heartbeat of a leader whose log begins too late; True if it is right about us."""
         core = self._core
-        if message.term < core.term():
-            self._send(peer, m.NewerTerm(core.term()))
+        if self._is_outdated(peer, message.term):
             return False
         core.heartbeat_from(peer, message.term)
         self._candidacy.heard_leader()

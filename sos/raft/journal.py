@@ -67,9 +67,8 @@ class FileJournal:
         self._stop = store.stop  # index after the last entry, durable or not
         self._pending: list[Entry] = []  # the entries [store.stop, _stop)
         self._pending_bytes = 0
-        self._recent: dict[
-            int, Entry
-        ] = {}  # the entries [_recent_from, _stop), all pending ones too
+        # The entries [_recent_from, _stop), all pending ones too.
+        self._recent: dict[int, Entry] = {}
         self._recent_from = self._stop
         self._recent_bytes = 0
         self._first_entry: Entry | None = None

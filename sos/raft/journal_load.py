@@ -46,6 +46,10 @@ class Segment:
     used_bytes: int
     file: File
 
+    @property
+    def free_bytes(self) -> int:
+        return self.allocated_bytes - self.used_bytes
+
 
 @dataclass(slots=True, kw_only=True)
 class Positions:

@@ -6,6 +6,7 @@ Everything here is on disk; what is only buffered, and the interface of the libr
 from __future__ import annotations
 
 import bisect
+from collections.abc import Iterable
 from typing import Final
 
 from sos import failpoints
@@ -78,9 +79,7 @@ class SegmentStore:
             failpoints.hit("journal.append.before_sync")
             while done < len(pending) or self.must_cut:
                 tail = self._tail
-                count = 0
-                if tail is not None:
-                    count = _fitting(pending, done, tail.allocated_bytes - tail.used_bytes)
+                count = 0 if tail is None else _fitting(pending, done, tail.free_bytes)
                 if tail is not None and count:
                     self._append(tail, pending[done : done + count] if done else pending[:count])
                 else:
@@ -97,10 +96,9 @@ class SegmentStore:
             del pending[:done]
         self._failed = False
 
-    def fits(self, commands: list[bytes]) -> bool:
+    def fits(self, commands: Iterable[bytes]) -> bool:
         """Whether ``write`` would put them all into the segment that is there."""
-        tail, needed = self._tail, sum(RECORD_BYTES + len(command) for command in commands)
-        return tail is not None and needed <= tail.allocated_bytes - tail.used_bytes
+        return self._tail is not None and _records_bytes(commands) <= self._tail.free_bytes
 
     def cut(self, stop: int) -> None:
         """Entries from ``stop`` on are gone; on disk with the next ``write``."""
@@ -137,10 +135,9 @@ class SegmentStore:
         if last is not None:
             failpoints.hit("journal.segment.switch")
         is_base = self.first == self.stop
-        whole = (
-            pending[done:] if is_base else pending[done : done + 1]
-        )  # a new log comes as one piece
-        needed = sum(RECORD_BYTES + len(command) for command, _, _ in whole)
+        # A new log comes as one piece.
+        whole = pending[done:] if is_base else pending[done : done + 1]
+        needed = _records_bytes(command for command, _, _ in whole)
         allocated = max(self._segment_bytes, HEADER_BYTES + needed)
         count = _fitting(pending, done, allocated - HEADER_BYTES)
         entries = pending[done : done + count]
@@ -318,6 +315,10 @@ def _parse_run(data: bytes, segment: Segment, first: int, count: int) -> list[En
         at = start + head.payload_bytes
         entries.append((data[start:at], index, head.term))
     return entries
+
+
+def _records_bytes(commands: Iterable[bytes]) -> int:
+    return sum(RECORD_BYTES + len(command) for command in commands)
 
 
 def _fitting(entries: list[Entry], start: int, space_bytes: int) -> int:

@@ -7,6 +7,7 @@ one member (protocols.md 3.1). Members are counted by ``name@incarnation``, neve
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
@@ -49,6 +50,10 @@ class MemberList:
     @property
     def majority(self) -> int:
         return len(self.members) // 2 + 1
+
+    def is_majority(self, nodes: Iterable[str]) -> bool:
+        """Whether ``nodes`` hold a majority of these; who is not listed does not count."""
+        return len(self.nodes.intersection(nodes)) >= self.majority
 
     @property
     def blob_quorum(self) -> int:
@@ -94,9 +99,8 @@ def check_change(
     and no entry holds it yet: nothing else may be appended first.
     """
     if not own_term_committed:
-        return (
-            ChangeRefusal.OWN_TERM_NOT_COMMITTED
-        )  # Raft dissertation 4.1, the bug of 2015; model T1
+        # Raft dissertation 4.1, the bug of 2015; model T1.
+        return ChangeRefusal.OWN_TERM_NOT_COMMITTED
     if not last_list_committed:
         return ChangeRefusal.LAST_LIST_NOT_COMMITTED
     if not proposed.members:

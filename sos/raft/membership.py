@@ -32,9 +32,8 @@ class Membership:
         self._feed = feed
         self._lists = ListHistory(base_index=applied_index, base=members, recovered=recovered)
         self._learners: frozenset[NodeId] = frozenset()
-        self._departing: dict[
-            NodeId, int
-        ] = {}  # removed member -> index of the list that removed it
+        # Removed member -> index of the list that removed it.
+        self._departing: dict[NodeId, int] = {}
         self.voters: frozenset[NodeId] = self._lists.in_force.nodes
         self._use()
 

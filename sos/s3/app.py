@@ -47,10 +47,8 @@ if TYPE_CHECKING:
     from sos.s3.wire import WireError, WireHead
     from sos.telemetry import Metrics
 
-_ABOUT_REGION: Final = (
-    400,
-    403,
-)  # a refused HEAD has no document to name the region (S3 API: HeadBucket)
+# A refused HEAD has no document to name the region (S3 API: HeadBucket).
+_ABOUT_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 _LOGGED_CHARS_MAX: Final = 1200  # a bucket and a key fit; a stranger may send 16 KiB
 

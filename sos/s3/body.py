@@ -31,10 +31,8 @@ if TYPE_CHECKING:
     from sos.s3.operations import BodyPlan
 
 _INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # a hop to a thread costs as much as hashing this
-_UNITS: Final = (
-    512 * KIB,
-    128 * KIB,
-)  # blocks end at multiples of these: then nothing waits for the next one
+# Blocks end at multiples of these: then nothing waits for the next one.
+_UNITS: Final = (512 * KIB, 128 * KIB)
 Buffer = bytes | memoryview
 
 

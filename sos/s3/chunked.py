@@ -68,9 +68,8 @@ class AwsChunkedDecoder:
         self._previous = signing.seed_signature if signing else ""
         self._claimed = ""  # signature in the size line of the chunk being read
         self._hasher = hashlib.sha256()
-        self._buffer = (
-            bytearray()
-        )  # of a size line, the CRLF after data, or the trailer; a few bytes
+        # Of a size line, the CRLF after data, or the trailer; a few bytes.
+        self._buffer = bytearray()
         self._remaining = 0  # of the data of this chunk
         self._small_chunk = 0  # size of a chunk that only the last may have; 0 for none
         self._chunk_count = 0

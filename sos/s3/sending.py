@@ -24,9 +24,8 @@ if TYPE_CHECKING:
 
 # What a stream at full speed holds while its client does not read: the block that filled the queue, and the next one.
 _SHARE_BYTES: Final = 2 * BLOCK_BYTES
-_PIECE_BYTES: Final = (
-    64 * KIB
-)  # copied and queued; also what a client without a share may leave unread
+# Copied and queued; also what a client without a share may leave unread.
+_PIECE_BYTES: Final = 64 * KIB
 _PIECE_BYTES_MIN: Final = 2 * KIB
 _UNREAD_BYTES_MAX: Final = 4 * MIB  # by all clients without a share ...
 _UNREAD_PIECES: Final = (

@@ -50,9 +50,8 @@ _QUOTED_CHARS_MAX: Final = 12_000
 # Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
 _SPECIAL: Final = re.compile('[&<>"\r\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]')
 _NAMED: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"}
-find_special: Final = (
-    _SPECIAL.search
-)  # for loops that call ``escape`` only where it changes something
+# For loops that call ``escape`` only where it changes something.
+find_special: Final = _SPECIAL.search
 
 
 def escape(text: str) -> str:

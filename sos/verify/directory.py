@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from sos.catalog.environment import has_pointer
 from sos.child import child_command
 from sos.disk_errors import shut_out_of
 from sos.errors import (
@@ -127,7 +128,7 @@ class _Verification:
         return self._report
 
     def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
-        if (self._path / "catalog" / "current").exists():
+        if has_pointer(self._path / "catalog"):
             how = self._run_child(identity.node)
             self._check_fit(identity, journal)
             if how is None:

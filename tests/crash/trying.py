@@ -36,9 +36,8 @@ class Tried:
     states: Counter[str] = field(default_factory=Counter)  # by path
     kinds: Counter[str] = field(default_factory=Counter)
     problems: dict[str, list[str]] = field(default_factory=dict)  # what is wrong -> where
-    keys: set[bytes] = field(
-        default_factory=set
-    )  # of the states: one may come under several promises
+    # Of the states: one may come under several promises.
+    keys: set[bytes] = field(default_factory=set)
     is_whole: bool = False  # the time was enough for all
 
     @property

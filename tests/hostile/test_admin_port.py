@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -13,6 +13,7 @@ import pytest
 
 from sos.admin.http import HttpServer, Request, Response
 from sos.core.metrics import CoreMetrics
+from sos.link.server import Connection
 from tests.integration.cluster import free_ports
 
 
@@ -162,20 +163,23 @@ def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> 
     asyncio.run(scenario())
 
 
+class _NoGateways:
+    rounds = 0  # how often all were asked for their numbers
+
+    def __iter__(self) -> Iterator[Connection]:
+        self.rounds += 1
+        return iter(())
+
+
 def test_who_ask_for_metrics_together_share_one_fresh_page() -> None:
     """P18: 60 strangers had a page made for each, in the loop of Raft, and the leader was deposed."""
 
     async def scenario() -> None:
-        metrics, begun = CoreMetrics(), []
-
-        def gateways() -> tuple[()]:
-            begun.append(True)
-            return ()
-
+        metrics, gateways = CoreMetrics(), _NoGateways()
         await asyncio.gather(*(metrics.scrape(gateways) for _ in range(60)))
-        assert len(begun) == 1
+        assert gateways.rounds == 1
         await metrics.scrape(gateways)
-        assert len(begun) == 2
+        assert gateways.rounds == 2
 
     asyncio.run(scenario())
 

@@ -28,14 +28,8 @@ from tests.integration.fork_server import FORK_SERVERS
 from tests.integration.stores import BUCKET, KIB, ROOT, content
 from tests.load.client import Connection, ConnectionLost
 
-RETRY_PAUSES_S = (
-    0.1,
-    0.2,
-    0.4,
-    0.8,
-    1.6,
-    0.0,
-)  # after each attempt: about what clients do by themselves
+# After each attempt: about what clients do by themselves.
+RETRY_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 0.0)
 _SIZES = (100, 70 * KIB)
 
 

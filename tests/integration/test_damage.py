@@ -302,9 +302,8 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     bodies["parts"] = content("parts", 100 * KIB)
     _put_in_parts(other, "parts", bodies["parts"])
     wait_in_sync(cluster, node)
-    assert (
-        get(node, "parts").body == bodies["parts"]
-    )  # in sync may be a moment behind: now its rows are there
+    # In sync may be a moment behind: now its rows are there.
+    assert get(node, "parts").body == bodies["parts"]
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 

@@ -40,13 +40,8 @@ from tests.integration.stores import (
 )
 from tests.load.client import signed_head
 
-SIZES = (
-    100,
-    20 * KIB,
-    3 * MIB,
-    16 * KIB,
-    16 * KIB + 1,
-)  # inline, one block, many blocks, the limit
+# Inline, one block, many blocks, the limit.
+SIZES = (100, 20 * KIB, 3 * MIB, 16 * KIB, 16 * KIB + 1)
 SMALL_JOURNAL = {
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(64 * KIB),
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(128 * KIB),

@@ -112,9 +112,8 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     file(n3, "gone").unlink()
     _swap(file(n2, "swap-1"), file(n2, "swap-2"))
 
-    assert (
-        _post_unproved(n3) == 403
-    )  # a whole cluster's disks are not for anybody who reaches the port
+    # A whole cluster's disks are not for anybody who reaches the port.
+    assert _post_unproved(n3) == 403
     code, answer = _scrub(n3, "--now")
 
     rows = {row["name"]: row for row in answer["nodes"]}

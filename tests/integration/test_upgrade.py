@@ -263,9 +263,8 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         cluster.wait_ready()
         delete_ok(new, "a")
         assert _levels(cluster, new) == (NEXT, {"n1": NEXT, "n2": NEXT})
-        assert (
-            get_settled(old, "a").status == 404
-        )  # it has applied the command, not only its log has it
+        # It has applied the command, not only its log has it.
+        assert get_settled(old, "a").status == 404
 
         assert cluster.stop_node(old) == 0
         old.program = REPOSITORY

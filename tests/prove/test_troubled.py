@@ -36,9 +36,8 @@ class Case:
     reason: str
     unsupported: frozenset[Property] = frozenset()
     untold: frozenset[Property] = frozenset()  # at least these are inconclusive
-    extras: frozenset[Property] = (
-        frozenset()
-    )  # some are shown as violated, though S3 promises nothing about them
+    # Some are shown as violated, though S3 promises nothing about them.
+    extras: frozenset[Property] = frozenset()
     rare_status: int | None = None  # the reason needs such an answer, which few requests get
 
 
@@ -168,9 +167,8 @@ def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
     assert any(case.reason in one.reason for one in report.rulings), report.rulings
     violated = [one for one in report.rulings if one.verdict is Verdict.VIOLATED]
     assert {one.property for one in violated} <= case.extras, report.rulings
-    assert bool(violated) == bool(case.extras), (
-        report.rulings
-    )  # one of them is seen soon, both are not
+    # One of them is seen soon, both are not.
+    assert bool(violated) == bool(case.extras), report.rulings
     assert all("not promised by S3" in verdict_on(report, one) for one in violated)
     assert '"violated"' not in render(report)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from typing import Final
 
 from sos.errors import FatalStop, StartRefused
 from sos.raft import messages as m
@@ -34,6 +35,9 @@ class Crash(BaseException):
     """The process dies here, in the middle of whatever it does. No handler may catch it."""
 
 
+_FULL_BYTES: Final = 10**5  # left on a full disk: the reserve, which is more than a segment holds
+
+
 class PowerCut(Crash):
     """The machine dies here."""
 
@@ -58,6 +62,8 @@ class BedSettings:
             commit_s_max=4.0,
             barrier_s_max=1.5,
             apply_gather_s=0.04,
+            entry_room_bytes=_FULL_BYTES + 1,
+            vote_room_bytes=10,
         )
     )
 
@@ -80,6 +86,7 @@ class Host:
         self.paused = False
         self.busy_until = 0.0
         self.sync_s = SYNC_S
+        self.is_full = False  # as the node sees it coming: no write fails
         self.crash_in: int | None = None  # disk changes and sends until the process dies
         self.power_fails_at_write = False  # between the next write and its sync
         self.life = 0
@@ -139,6 +146,7 @@ class Host:
         except (StartRefused, FatalStop) as refused:
             self.bed.checker.fail("P1", f"{self.name} cannot start: {refused}")
             return
+        raft.room_bytes = lambda: _FULL_BYTES if self.is_full else 100 * _FULL_BYTES
         raft.wake = self._wake
         raft.wake_after = self._wake_after
         raft.on_need_snapshot = self._need_snapshot
@@ -158,6 +166,16 @@ class Host:
         if self.paused:
             self.paused = False
             self._pump_soon(0.0)
+
+    def heal(self) -> None:
+        """Its faults end: process, clock, disk."""
+        self.crash_in = None
+        self.power_fails_at_write = self.is_full = False
+        self.sync_s = SYNC_S
+        self.resume()
+        self.clock.set_rate(1.0)
+        if not self.is_up:
+            self.start()
 
     def _died(self, *, power: bool) -> None:
         self.world.note(f"{self.name} dies {power=}")
@@ -582,13 +600,7 @@ class Bed:
         """All faults end: links, processes, clocks, disks."""
         self.network.heal()
         for host in self.hosts.values():
-            host.crash_in = None
-            host.power_fails_at_write = False
-            host.sync_s = SYNC_S
-            host.resume()
-            host.clock.set_rate(1.0)
-            if not host.is_up:
-                host.start()
+            host.heal()
 
     def settle(self, seconds: float = 30.0, hosts: Collection[Host] | None = None) -> None:
         """After a heal, every node of ``hosts`` (default: all) comes to the same place; then compare.

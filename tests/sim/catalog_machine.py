@@ -48,13 +48,8 @@ class CatalogMachine:
         self._metas: bytes | None = None  # before the last commit, while that is not synced
         self._copies = 0
         self._observe: Observe = lambda entry, digest: None
-        self._shown = (
-            1,
-            0,
-            0,
-            b"",
-            members,
-        )  # index, term, durable index, digest, members: of a dead process
+        # Index, term, durable index, digest, members: of a dead process.
+        self._shown = (1, 0, 0, b"", members)
         self.open(self._observe)
         self.died(power=False)
 

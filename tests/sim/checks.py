@@ -26,9 +26,8 @@ class Checker:
     digests: dict[int, object] = field(default_factory=dict)
     acked: dict[int, int] = field(default_factory=dict)  # index -> operation
     acked_max: int = 0
-    written: dict[int, int] = field(
-        default_factory=dict
-    )  # key -> index of its last acknowledged write
+    # Key -> index of its last acknowledged write.
+    written: dict[int, int] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)
     unknown: set[int] = field(default_factory=set)  # an attempt may still take effect
     places: dict[int, list[int]] = field(default_factory=dict)  # operation -> indexes

@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from sos.raft.api import Applied, ProposeOutcome
@@ -16,6 +17,7 @@ from tests.sim.world import START_S
 
 LIVENESS_S: Final = 12.0  # dead connections (2 s), an election or two, back-off
 SLOW_SYNC_S: Final = (0.05, 0.9)
+_FILLING_EACH: Final = 4  # of so many seeds one has full disks: little else happens on those
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,6 +80,9 @@ class Chaos:
         if members:
             self.kinds.append(("members", self._change_members))
             self.weights.append(3.0)
+        if bed.world.seed % _FILLING_EACH == _FILLING_EACH - 1:
+            self.kinds += [("disks_fill", self._disks_fill), ("transfer", self._transfer)]
+            self.weights += [2.0, 1.0]  # a full member takes entries only as a term begins
         self.mean_s = draw.choice([0.2, 0.6, 1.5])
         self.write_s = draw.choice([0.02, 0.05, 0.2])
         self.padding = draw.choice([0, 40, 300])
@@ -223,6 +228,14 @@ class Chaos:
 
         self.world.at(self.world.disk.uniform(0.5, 4.0), fast)
 
+    def _disks_fill(self) -> None:
+        """Most of them at once, for they hold the same; each gets room again in its own time."""
+        draw = self.world.disk
+        for host in self.bed.hosts.values():
+            if not host.is_full and draw.random() < 0.75:
+                host.is_full = True
+                self.world.at(draw.uniform(0.5, 6.0), partial(setattr, host, "is_full", False))
+
     def _clock_rate(self) -> None:
         self._host().clock.set_rate(self.world.clock.choice([0.5, 0.9, 1.0, 1.1, 2.0]))
 
@@ -346,14 +359,7 @@ def _liveness(bed: Bed) -> None:
     majority = bed.world.schedule.sample(bed.names, len(bed.names) // 2 + 1)
     bed.network.heal_between(majority)
     for name in majority:
-        host = bed.hosts[name]
-        host.crash_in = None
-        host.power_fails_at_write = False
-        host.sync_s = SYNC_S
-        host.clock.set_rate(1.0)
-        host.resume()
-        if not host.is_up:
-            host.start()
+        bed.hosts[name].heal()
     acked = bed.checker.acked_max
 
     def written() -> bool:

@@ -53,9 +53,8 @@ def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
             late.start()
             assert world.wait_for(lambda: _is_fetching(late), 20.0, 0.0005)
             assert old.member is not None
-            old.member.raft.transfer_leadership(
-                new.node_id
-            )  # an upgrade: it hands over, stops, starts
+            # An upgrade: it hands over, stops, starts.
+            old.member.raft.transfer_leadership(new.node_id)
             assert world.wait_for(lambda: _leads(new), 5.0, 0.0005)
             old.kill()
             world.at(0.3, old.start)

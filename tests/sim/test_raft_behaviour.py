@@ -809,8 +809,7 @@ def test_a_member_without_room_takes_no_entries_and_catches_up_when_it_has_some(
     bed, leader, others = _ready()
     full = others[0]
     raft = _raft(full)
-    raft._settings = replace(raft._settings, entry_room_bytes=100, vote_room_bytes=10)
-    raft.room_bytes = lambda: 50
+    full.is_full = True
     before = raft._log.last_index
 
     outcomes: list[ProposeOutcome] = []
@@ -821,7 +820,7 @@ def test_a_member_without_room_takes_no_entries_and_catches_up_when_it_has_some(
     assert raft._log.last_index == before
     assert (raft.leader, bed.leader()) == (leader.name, leader), "no election for that"
 
-    raft.room_bytes = lambda: 200
+    full.is_full = False
     bed.world.run_for(1.0)
     assert raft.applied_index == _raft(leader).applied_index
     bed.settle()
@@ -831,9 +830,7 @@ def test_a_majority_without_room_keeps_its_leader() -> None:
     """Scenario 37, P17: reads go on without a pause, and what waited is committed as soon as there is room."""
     bed, leader, others = _ready()
     for host in others:
-        raft = _raft(host)
-        raft._settings = replace(raft._settings, entry_room_bytes=100, vote_room_bytes=10)
-        raft.room_bytes = lambda: 50
+        host.is_full = True
     term, frames = _raft(leader).term, bed.network.frames
     outcomes: list[ProposeOutcome] = []
     answers: list[int | None] = []
@@ -850,17 +847,10 @@ def test_a_majority_without_room_keeps_its_leader() -> None:
     assert bed.network.frames - frames < 1000, "a refused append is not sent again at once"
 
     for host in others:
-        _raft(host).room_bytes = lambda: 200
+        host.is_full = False
     bed.world.run_for(1.0)
     assert [type(outcome) for outcome in outcomes] == [Applied] * 15
     bed.settle()
-
-
-def _fill(host: Host) -> None:
-    """It has room for no segment, though for more than one holds."""
-    raft = _raft(host)
-    raft._settings = replace(raft._settings, entry_room_bytes=10**6, vote_room_bytes=10)
-    raft.room_bytes = lambda: 10**5
 
 
 def _segments(host: Host) -> list[str]:
@@ -871,7 +861,7 @@ def test_a_full_member_begins_no_segment_for_a_new_term_and_asks_once() -> None:
     """P19: that would end it. And the leader must not send what does not fit again and again."""
     bed, leader, (full, away) = _ready()
     away.kill()
-    _fill(full)
+    full.is_full = True
     for _ in range(15):
         bed.write(leader, padding=600)
     bed.world.run_for(0.5)
@@ -896,7 +886,7 @@ def test_a_full_member_follows_into_a_new_term_only_from_near(
     """Scenario 37: where the others go on, it keeps its last room."""
     monkeypatch.setattr("sos.raft.following._NEAR_ENTRIES", 5)
     bed, leader, (full, heir) = _ready()
-    _fill(full)
+    full.is_full = True
     before = _raft(full)._log.last_index
     for _ in range(missed):
         bed.write(leader)
@@ -913,7 +903,7 @@ def test_a_full_member_follows_into_a_new_term_only_from_near(
 def test_a_full_member_takes_a_terms_first_entry_without_what_follows(is_answer_lost: bool) -> None:
     """Scenario 37: gateways send again what the last leader had, and that need not fit."""
     bed, old, (full, heir) = _ready()
-    _fill(full)
+    full.is_full = True
     raft, log = _raft(heir), _raft(full)._log
     raft._feed._settings = replace(
         raft._feed._settings, part_bytes=1 << 18, unacked_bytes_max=1 << 22
@@ -940,7 +930,7 @@ def test_a_full_member_replaces_no_entry_for_a_new_term() -> None:
     bed.network.isolate(old.name)
     bed.write(old)
     assert bed.world.wait_for(lambda: bed.leader() in others, 5.0)
-    _fill(old)
+    old.is_full = True
     segments = _segments(old)
 
     bed.network.heal()
@@ -954,8 +944,7 @@ def test_a_leader_without_room_refuses_and_can_hand_over() -> None:
     """Scenario 38: what it refuses certainly has no effect; a chosen heir and nobody else takes over."""
     bed, leader, others = _ready()
     raft, heir = _raft(leader), others[1]
-    raft._settings = replace(raft._settings, entry_room_bytes=100, vote_room_bytes=10)
-    raft.room_bytes = lambda: 50
+    leader.is_full = True
 
     outcomes: list[ProposeOutcome] = []
     bed.write(leader, then=outcomes.append)
@@ -966,7 +955,7 @@ def test_a_leader_without_room_refuses_and_can_hand_over() -> None:
     assert bed.world.wait_for(lambda: bed.leader() is heir, 2.0)
     assert not raft.transfer_leadership(heir.name), "it leads no more"
 
-    raft.room_bytes = lambda: 200
+    leader.is_full = False
     bed.world.run_for(1.0)
     assert raft.applied_index == _raft(heir).applied_index
     bed.settle()

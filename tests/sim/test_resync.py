@@ -83,7 +83,7 @@ def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
         return next(row for row in rows if row["name"] == target.name)
 
     async def scrape() -> None:
-        scraped.append(await metrics.scrape(tuple))
+        scraped.append(await metrics.scrape(()))
 
     run.until(lambda: bool(row()["eta_s"]))
     shown = row()

@@ -29,6 +29,7 @@ SOMETIMES = (
     "write_applied",
     "refused_not_leader",
     "transfer_started",
+    "fault_disks_fill",
 )
 # rarer: of runs with at least this many seeds
 RARE_SEEDS = 60

@@ -278,9 +278,8 @@ def read_at_a_new_leader(bed: Bed) -> None:
     _write(bed, leader, 3)
     acked = bed.checker.acked_max
     bed.write(leader)
-    assert bed.world.wait_for(
-        lambda: bed.checker.acked_max > acked, 1.0, 1e-5
-    )  # the followers have the entry, and no word yet of its commit
+    # The followers have the entry, and no word yet of its commit.
+    assert bed.world.wait_for(lambda: bed.checker.acked_max > acked, 1.0, 1e-5)
     bed.network.isolate(leader.name)
 
     def no_appends(source: str, target: str, data: bytes) -> bool:

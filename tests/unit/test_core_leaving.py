@@ -44,9 +44,8 @@ def test_what_somebody_can_still_give_has_to_come_first() -> None:
     """P14 (protocols.md 3.6): a member goes when each older blob has its quorum among the others."""
     assert _holds_all({})
     assert not _holds_all({_blob(99): frozenset({OTHER})})
-    assert _holds_all(
-        {_blob(100): frozenset({OTHER})}
-    )  # named after the mark: it has its own quorum
+    # Named after the mark: it has its own quorum.
+    assert _holds_all({_blob(100): frozenset({OTHER})})
 
 
 def test_what_nobody_has_is_told_from_what_somebody_has() -> None:

@@ -299,9 +299,8 @@ def test_who_is_away_while_it_leaves_takes_nothing_along() -> None:
     assert _proposed(_remove("n3", lost=24), away) == _list("n1", "n2")
     long = replace(away, unreachable_s={_node("n3"): 61.0})
     assert judge(_remove("n3"), long).answer.state is ChangeState.REFUSED
-    back = replace(
-        away, connected=frozenset(map(_node, ("n1", "n2", "n3")))
-    )  # counted a moment ago
+    # Counted a moment ago.
+    back = replace(away, connected=frozenset(map(_node, ("n1", "n2", "n3"))))
     assert isinstance(judge(_remove("n3", lost=24), back).step, Wait)
 
 

@@ -133,9 +133,8 @@ def test_aws_chunked_body() -> None:
     assert (operation.body.size_bytes, operation.body.is_chunked) == (7, True)
     big = {"x-amz-decoded-content-length": str(OBJECT_BYTES_MAX + 1)}
     assert refusal(put, big, payload=CHUNKED).code == "EntityTooLarge"
-    assert (
-        put({"x-amz-decoded-content-length": "junk"}).body.size_bytes == 5
-    )  # plain: ignored (seen)
+    # Plain: ignored (seen).
+    assert put({"x-amz-decoded-content-length": "junk"}).body.size_bytes == 5
 
 
 def test_plain_chunked_is_superset() -> None:

@@ -274,9 +274,8 @@ def test_headers_that_may_stay_unsigned() -> None:
     """``x-amzn-*`` and anything outside ``x-amz-*`` may be added by proxies; an unlisted payload hash is signed anyway."""
     head = sign("GET", f"{URL}/b/k", expires=60)
     assert prove(change(head, x_amzn_trace_id="1", range="bytes=0-1", x_forwarded_for="::1"))
-    head = sign_by_hand(
-        "/b", "/b", [(b"host", b"h")], "host:h\n"
-    )  # does not list x-amz-content-sha256
+    # Does not list x-amz-content-sha256.
+    head = sign_by_hand("/b", "/b", [(b"host", b"h")], "host:h\n")
     assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
 
 

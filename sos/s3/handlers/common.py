@@ -23,9 +23,8 @@ if TYPE_CHECKING:
     from sos.service.buckets import BucketService
 
 
-_NOBODYS_ID: Final = AccountId(
-    "65a011a29cdf8ec533ec3d1ccaae921c"
-)  # in all of S3 (UG: acl-overview)
+# In all of S3 (UG: acl-overview).
+_NOBODYS_ID: Final = AccountId("65a011a29cdf8ec533ec3d1ccaae921c")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -36,9 +36,8 @@ class Injector:
         self._world = cluster.world
         self._streams = cluster.streams
         self.damaged: set[str] = set()  # blobs with a bad copy somewhere: one is enough
-        self._returned: set[str] = (
-            set()
-        )  # machines whose log was damaged: a second time they stay down
+        # Machines whose log was damaged: a second time they stay down.
+        self._returned: set[str] = set()
 
     def inject(self, fault: Fault) -> None:
         """Do it now. ``leader`` as a target is whoever leads."""

@@ -121,9 +121,8 @@ def run_seed(
     ``loses_disks``: then no single copies are damaged. ``clients``: how many, and busy ones.
     """
     draw = random.Random(f"{seed}/shape")
-    drawn = draw.choice(
-        [3, 3, 3, 5]
-    )  # also where it is given: what is drawn after it stays the same
+    # Also where it is given: what is drawn after it stays the same.
+    drawn = draw.choice([3, 3, 3, 5])
     count = nodes or drawn
     if faults is None:
         faults = draw_faults(seed, count, seconds)
