@@ -5,7 +5,10 @@ from __future__ import annotations
 import http.client
 import json
 import secrets
-from contextlib import closing
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -118,16 +121,16 @@ class _Connection:
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
         """Status and body. Raises: AdminUnreachable."""
+        headers = {"Content-Type": "application/json", **headers}
         try:
-            self._http.request(
-                method, path, body=payload, headers={"Content-Type": "application/json", **headers}
-            )
-            response = self._http.getresponse()
-            text = response.read(_ANSWER_BYTES_MAX)
+            self._http.request(method, path, body=payload, headers=headers)
+            with _deadline(self._http.sock, self._timeout_s):
+                response = self._http.getresponse()
+                text = response.read(_ANSWER_BYTES_MAX)
         except (OSError, http.client.HTTPException) as error:
             reason = getattr(error, "strerror", None) or type(error).__name__
             if isinstance(error, TimeoutError):
-                reason = f"nothing came within {self._timeout_s:.0f} s"
+                reason = f"none within {self._timeout_s:.0f} s"
             raise AdminUnreachable(
                 f"no answer from the admin listener at {self._address}: {reason}"
             ) from error
@@ -150,6 +153,29 @@ class _Connection:
 
     def close(self) -> None:
         self._http.close()
+
+
+@contextmanager
+def _deadline(connection: socket.socket, seconds: float) -> Iterator[None]:
+    """For all reads together: a socket's own time-out begins again with each byte. Raises: TimeoutError."""
+    is_over = threading.Event()
+    # Its own descriptor: ``http.client`` closes the other one when it sees fit.
+    with connection.dup() as own:
+
+        def end() -> None:
+            is_over.set()
+            with suppress(OSError):
+                own.shutdown(socket.SHUT_RDWR)
+
+        timer = threading.Timer(seconds, end)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            if is_over.is_set():
+                raise TimeoutError
 
 
 def _answer(status: int, text: bytes) -> AdminAnswer:

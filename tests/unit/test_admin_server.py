@@ -6,13 +6,14 @@ import asyncio
 import json
 import socket
 from collections.abc import Callable
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar, cast
 
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.client import AdminRefused, ask, ask_document
+from sos.admin.client import AdminRefused, AdminUnreachable, ask, ask_document
 from sos.admin.http import Handler, HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_PATH
 from sos.admin.server import AdminHandler, AdminServer, KeyLimits, KeyRow
@@ -231,3 +232,27 @@ def test_another_server_at_the_address_is_one_short_line(
     assert isinstance(error, AdminRefused)
     assert str(error).isprintable()
     assert len(str(error)) < 1000
+
+
+@pytest.mark.parametrize("begun", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n"])
+def test_an_answer_that_drips_is_given_up(begun: bytes) -> None:
+    """Each byte came in time, so a command, or the live view of `status`, stood for as long as the other side liked."""
+    sent: list[int] = []
+
+    async def drip(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(ConnectionError):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(begun)
+            while len(sent) < 500 and not reader.at_eof():
+                writer.write(b"x")
+                sent.append(1)
+                await asyncio.sleep(0.02)
+
+    async def scenario() -> None:
+        async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
+            at = Address(host="127.0.0.1", port=server.sockets[0].getsockname()[1])
+            with pytest.raises(AdminUnreachable, match="within"):
+                await asyncio.to_thread(ask, at, "GET", "/status", timeout_s=0.3)
+            assert len(sent) < 500
+
+    asyncio.run(scenario())

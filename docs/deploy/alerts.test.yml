@@ -1,0 +1,112 @@
+# Which alerts fire for what, and which stay silent: `promtool test rules docs/deploy/alerts.test.yml` (Prometheus brings it).
+# A sample a minute; `1x9` is ten samples of 1, `0+5x9` ten that grow by 5.
+rule_files: [alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: a healthy cluster, with one election and a few errors
+    interval: 1m
+    input_series:
+      - &leader {series: 'sos_raft_has_leader{process="core",instance="n1"}', values: 1x200}
+      - {series: 'up{job="sos",instance="n1"}', values: 1x200}
+      - {series: 'up{job="other",instance="x"}', values: 0x200}
+      - {series: 'sos_raft_term{process="core"}', values: 3x15 4x15}
+      - {series: 'sos_member_reachable{member="n2"}', values: 1x30}
+      - {series: 'sos_member_in_sync{member="n2"}', values: 1x15 0x15}
+      - {series: 'sos_s3_requests_total{status="200"}', values: 0+1000x30}
+      - {series: 'sos_s3_requests_total{status="404"}', values: 0+1000x30}
+      - {series: 'sos_s3_requests_total{status="503"}', values: 0+5x30}
+      - {series: 'sos_replicas_lost_total{instance="n1"}', values: 0x10 1x20}
+      - {series: 'sos_disk_free_bytes{process="core"}', values: 1000000-1x30}
+    promql_expr_test:
+      - {expr: &firing 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: []}
+
+  - name: no node belongs to a cluster
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sos",instance="n1"}', values: 1x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="SosNoLeader"}', value: 1}]}
+
+  - name: a member is away with the only copies of some blobs
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'up{job="sos",instance="n2"}', values: 0x20}
+      - {series: 'sos_member_reachable{member="n2"}', values: 0x20}
+      - {series: 'sos_member_in_sync{member="n2"}', values: 0x20}
+      - {series: 'sos_unreachable_blobs{process="core"}', values: 7x20}
+      - {series: 'sos_damaged_blobs{process="core"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="SosNodeDown"}', value: 1}
+          - {labels: '{alertname="SosMemberUnreachable"}', value: 1}
+          - {labels: '{alertname="SosMemberNotInSync"}', value: 1}
+          - {labels: '{alertname="SosUnreachableBlobs"}', value: 1}
+
+  - name: blobs that are damaged everywhere do not come back with a member
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_member_reachable{member="n2"}', values: 0x5}
+      - {series: 'sos_unreachable_blobs{process="core"}', values: 7x5}
+      - {series: 'sos_damaged_blobs{process="core"}', values: 7x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="SosMemberUnreachable"}', value: 1}
+          - {labels: '{alertname="SosDamagedBlobs"}', value: 1}
+
+  - name: disks are full, and nobody leads
+    interval: 1m
+    input_series:
+      - {series: 'sos_raft_has_leader{process="core"}', values: 0x5}
+      - {series: 'sos_disk_low{process="core"}', values: 1x5}
+      - {series: 'sos_disk_full{process="core"}', values: 1x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="SosNoLeader"}', value: 1}
+          - {labels: '{alertname="SosDiskLow"}', value: 1}
+          - {labels: '{alertname="SosDiskFull"}', value: 1}
+
+  - name: a disk is slow, rots and fills
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_journal_sync_seconds_bucket{instance="n1",le="0.1"}', values: 0+1x70}
+      - {series: 'sos_journal_sync_seconds_bucket{instance="n1",le="0.25"}', values: 0+10x70}
+      - {series: 'sos_journal_sync_seconds_bucket{instance="n1",le="+Inf"}', values: 0+10x70}
+      - {series: 'sos_replicas_lost_total{instance="n1",process="gateway-0"}', values: 0x10 2x60}
+      - {series: 'sos_replicas_lost_total{instance="n1",process="gateway-1"}', values: 0x10 2x60}
+      - {series: 'sos_disk_free_bytes{process="core"}', values: 1000000-1000x70}
+      - {series: 'sos_warnings{process="core"}', values: 1x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="SosDiskSlow"}', value: 1}
+          - {labels: '{alertname="SosReplicasRot"}', value: 1}
+          - {labels: '{alertname="SosDiskFillsUp"}', value: 1}
+          - {labels: '{alertname="SosWarnings"}', value: 1}
+
+  - name: leaders change all the time, and clients notice
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_raft_term{process="core"}', values: 1+1x20}
+      - {series: 'sos_s3_requests_total{status="200"}', values: 0+100x20}
+      - {series: 'sos_s3_requests_total{status="503"}', values: 0+5x20}
+      - {series: 'sos_s3_request_seconds_bucket{operation="PutObject",le="1.0"}', values: 0+90x20}
+      - {series: 'sos_s3_request_seconds_bucket{operation="PutObject",le="2.5"}', values: 0+100x20}
+      - {series: 'sos_s3_request_seconds_bucket{operation="PutObject",le="+Inf"}', values: 0+100x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SosElections"}', value: 1}
+          - {labels: '{alertname="SosRequestErrors"}', value: 1}
+          - {labels: '{alertname="SosSlowRequests"}', value: 1}
