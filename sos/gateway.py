@@ -59,6 +59,7 @@ from sos.s3.handlers import Handlers
 from sos.s3.intake import Intake
 from sos.s3.server import HttpServer
 from sos.s3.target import S3Settings
+from sos.s3.version_ids import version_id
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
 from sos.service.copied import Copier
@@ -479,6 +480,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,
         memory=ScrubMemory(blobs / SCRUB_NAME, gateway.self_id),
+        version_id=version_id,
     )
 
 

@@ -17,7 +17,8 @@ FIRST: Final = 1  # of every release that does not tell its own
 SECOND: Final = 2  # multipart uploads, versions, tags, bucket settings, limited keys and accounts
 THIRD: Final = 3  # accounts, and what a gateway of the second would overlook: access settings, lifecycle, locks
 FOURTH: Final = 4  # small bodies in whole pages of the catalog
-LEVEL: Final = FOURTH  # the highest this build applies
+FIFTH: Final = 5  # numbers of commands, and so version ids, never come again after `sos recover`
+LEVEL: Final = FIFTH  # the highest this build applies
 UNKNOWN: Final = 1 << 16  # of what this build does not know: above every level there is
 
 

@@ -31,7 +31,7 @@ from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey
 from sos.catalog.upload_writer import UploadWriter
 from sos.failpoints import hit
-from sos.levels import UNKNOWN, check_level
+from sos.levels import FIFTH, UNKNOWN, check_level
 from sos.packing import PackingError
 
 FORMAT_VERSION: Final = 1
@@ -64,6 +64,7 @@ class Batch(UploadWriter):
     def __init__(self, transaction: Transaction, state: State, *, dedupe_entries: int) -> None:
         super().__init__(transaction, state)
         self._dedupe_entries = dedupe_entries
+        self._epoch: int | None = None  # of the list in force, once it was needed
         self.held_bytes = 0  # about how much the commit writes
 
     # --- entries ----------------------------------------------------------------------------------
@@ -123,11 +124,17 @@ class Batch(UploadWriter):
             command = decode_command(data)
         except PackingError:
             return Rejection.UNKNOWN_COMMAND
-        decision = decide(self, command, Position(index=index, ordinal=ordinal))
+        epoch = self._recovered_epoch() if self._level >= FIFTH else 0
+        decision = decide(self, command, Position(index=index, ordinal=ordinal, epoch=epoch))
         for write in decision.writes:
             self.perform(write)
             hit("apply.in_command")
         return decision.result
+
+    def _recovered_epoch(self) -> int:
+        if self._epoch is None:
+            self._epoch = self.member_list().epoch
+        return self._epoch
 
     def _raise_level(self, level: int, index: int) -> None:
         """The first command of a higher level. Raises: MadeByNewer: other nodes apply what this build cannot.
@@ -201,7 +208,7 @@ class Batch(UploadWriter):
             self._note_removed(removed)
         row = records.encode_number_and_bytes(index, encode_members(members, epoch=epoch))
         self._replace(keys.MEMBERS_KEY, row)
-        self._voters = members
+        self._voters, self._epoch = members, epoch
 
     def _note_removed(self, members: Sequence[Member]) -> None:
         """Remember incarnations that must never come back; they are random, so the oldest may be forgotten."""

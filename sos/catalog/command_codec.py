@@ -69,7 +69,7 @@ from sos.catalog.fields import (
     version_or_none,
 )
 from sos.catalog.model import AccountId, BucketSetting, Checksum, ObjectLock, Versioning
-from sos.levels import FIRST, FOURTH, SECOND, THIRD, UNKNOWN
+from sos.levels import FIFTH, FIRST, FOURTH, SECOND, THIRD, UNKNOWN
 from sos.packing import PackingError, pack, unpack
 
 _Value = TypeVar("_Value")
@@ -221,7 +221,7 @@ _COMMAND_FIELDS: Final[dict[type, Callable[[Any], tuple[object, ...]]]] = {
     DeleteObjects: _delete_objects_fields,
     ReportHolders: lambda c: (_REPORT_TAG, 1 + c.owes_lost, c.node, c.sequence, c.gained, c.lost),
     RaiseSweepFloor: lambda c: (8, 1, c.floor_index),
-    RaiseLevel: lambda _: (12, 1),
+    RaiseLevel: lambda c: (12, {FOURTH: 1, FIFTH: 2}[c.level]),
     CreateAccessKey: _create_access_key_fields,
     RevokeAccessKey: lambda c: (10, 1, c.access_key),
     SetVersioning: lambda c: (11, 1, c.access_key, c.bucket, c.versioning.value, c.access_epoch),
@@ -430,9 +430,9 @@ def _report_holders(fields: list[Any]) -> ReportHolders:
     )
 
 
-def _raise_level(fields: list[Any]) -> RaiseLevel:
+def _raise_level(fields: list[Any], level: int) -> RaiseLevel:
     () = fields
-    return RaiseLevel()
+    return RaiseLevel(level=level)
 
 
 def _raise_sweep_floor(fields: list[Any]) -> RaiseSweepFloor:
@@ -596,7 +596,8 @@ _COMMANDS: Final[dict[tuple[int, int], Callable[[list[Any]], Command]]] = {
     (6, 3): _delete_objects,
     (9, 2): _create_access_key,
     (11, 1): _set_versioning,
-    (12, 1): _raise_level,
+    (12, 1): lambda fields: _raise_level(fields, FOURTH),
+    (12, 2): lambda fields: _raise_level(fields, FIFTH),
     (30, 1): _put_bucket_setting,
     (30, 2): _put_bucket_setting,
     (1, 2): _create_bucket,
@@ -624,7 +625,7 @@ _OF_THIRD: Final = frozenset(
 )
 COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
     (tag, version): FIRST if version == 1 and tag <= 10 else SECOND for tag, version in _COMMANDS
-} | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH}
+} | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH, (12, 2): FIFTH}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
 _DELETES_TAGS: Final = (bytes([6]), bytes([34]))  # DeleteObjects, and a delete that bypasses locks
@@ -647,9 +648,8 @@ def command_level(data: bytes) -> int:
     Every proposal and every applied command passes here: three bytes tell it of what this release knows.
     """
     level = _LEVEL_OF_START.get(data[1:3])
-    if (
-        level is not None and data[0] & 0xF0 == 0x90
-    ):  # an array of at most 15 fields, as msgpack has it
+    # An array of at most 15 fields, as msgpack has it.
+    if level is not None and data[0] & 0xF0 == 0x90:
         return level
     try:
         fields = unpack(data)

@@ -25,6 +25,7 @@ from sos.catalog.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.levels import FOURTH
 from sos.values import value
 
 
@@ -181,7 +182,9 @@ class RaiseSweepFloor:
 
 @value()
 class RaiseLevel:
-    """Every member applies ``sos.levels.FOURTH``, and nobody goes back to a release before it: use what it brought."""
+    """Every member applies ``level`` (``sos.levels``), and nobody goes back to a release before it: use what it brought."""
+
+    level: int = FOURTH  # or FIFTH; the others came with commands of their own
 
 
 @value()
@@ -411,8 +414,10 @@ class Position:
 
     index: int
     ordinal: int  # below 2 ** 16
+    # Of the last `sos recover`, which may have lost entries: their indexes come again, their numbers must not (decision 106).
+    epoch: int = 0
 
     @property
     def number(self) -> int:
-        """One number per command, in log order; it fits 8 bytes for 2 ** 47 entries."""
-        return self.index << 16 | self.ordinal
+        """One number per command, in log order; it fits 63 bits for 2 ** 46 entries."""
+        return (min(self.epoch, 1 << 46) + self.index) << 16 | self.ordinal

@@ -521,8 +521,8 @@ class View(RowReader):
 
     def objects_of(
         self, bucket_id: int, blobs: Set[BlobId | UploadId], after: str, limit: int
-    ) -> tuple[list[str], str | None]:
-        """Of the first ``limit`` keys greater than ``after`` those with a version whose bytes are one of ``blobs``, or the
+    ) -> tuple[list[tuple[str, VersionNumber]], str | None]:
+        """Of the first ``limit`` keys greater than ``after`` the versions whose bytes are one of ``blobs``, or the
         parts of one of these uploads; the last key looked at, None behind the end."""
         found = []
         target = after.encode() + b"\x00" if after else b""
@@ -531,8 +531,11 @@ class View(RowReader):
             name = key.decode()
             record = records.decode_object(row_key, value)
             versions = self.older_versions(bucket_id, name) if record.older else ()
-            if any({one.blob, one.manifest} & blobs for one in (record, *versions)):
-                found.append(name)
+            found += [
+                (name, one.version)
+                for one in (record, *versions)
+                if {one.blob, one.manifest} & blobs
+            ]
             if number == limit:
                 return found, name
         return found, None

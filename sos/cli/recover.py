@@ -145,6 +145,10 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
             f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts, of which this directory knows no copy on a survivor: "
             "keep the disks of those that are left out"
         )
+    if plan.may_lose or survey.lacks_after is not None:
+        losses.append(
+            "What is lost may be the revocation of a key, a policy or a lock, too: look at them once it serves (`sos key list`)"
+        )
     sound = "nothing that was acknowledged is lost, if all of these directories are sound"
     if plan.blobs_left_out is None:
         sound += " and their nodes were in sync"

@@ -137,8 +137,8 @@ class Member:
         self.proposer = Proposer(
             self.raft,
             clock=clock,
-            lowest_level=self._lowest_level,
-            may_hear_more=self._may_hear_more_levels,
+            lowest_level=self.lowest_level,
+            may_hear_more=self.may_hear_more_levels,
         )
         self.barriers = Barriers(self.raft)
         self.own = OwnProposals(
@@ -519,12 +519,12 @@ class Member:
         clocks = [self.peers.clock_ms(NodeId(row.node)) for row in members.members]
         return time_of_majority([ms for ms in clocks if ms is not None], members.majority)
 
-    def _lowest_level(self) -> int:
+    def lowest_level(self) -> int:
         """What every member applies; the leader proposes nothing above it."""
         nodes = [NodeId(row.node) for row in self.raft.members.members]
         return self.peers.lowest_level(nodes, active=self.applied_level())
 
-    def _may_hear_more_levels(self) -> bool:
+    def may_hear_more_levels(self) -> bool:
         """Whether a member that is connected has not told its level since this process began: it will within half a second."""
         here = {self.node, *self._transport.connected()}
         nodes = [NodeId(row.node) for row in self.raft.members.members if row.node in here]
@@ -538,7 +538,7 @@ class Member:
     def may_raise_level(self) -> bool:
         """A new cluster uses what this release brought as soon as every member has it; an older one may still go back."""
         self._is_new = self._is_new and self.applied_level() < FOURTH
-        return self._is_new and self._lowest_level() >= FOURTH
+        return self._is_new and self.lowest_level() >= FOURTH
 
     def _needed_level(self) -> int:
         """What a newcomer must apply: a command of this level is in the catalog, or on its way there."""

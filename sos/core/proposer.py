@@ -21,12 +21,12 @@ from sos.catalog.codec import (
     encode_command,
     encode_entry,
 )
-from sos.catalog.commands import Command, Operation
+from sos.catalog.commands import Command, Operation, RaiseLevel
 from sos.catalog.model import NodeId, RequestId
 from sos.clock import Clock
 from sos.core.messages import encode_answers, encode_proposals
 from sos.errors import OutcomeUnknown
-from sos.levels import FIRST
+from sos.levels import FIFTH, FIRST
 from sos.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
 from sos.link.protocol import Answer, answer_of, answers_by_frame
 from sos.link.waiting import Operations
@@ -36,6 +36,7 @@ from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 # many small ones cost more CPU than the grouping saves.
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
 _RETRY_S: Final = 0.025
+_RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=FIFTH))
 
 Row = tuple[bytes, int, bytes]  # request id, first index, command
 
@@ -54,6 +55,9 @@ class Consensus(Protocol):
 
     @property
     def leader(self) -> str | None: ...
+
+    @property
+    def is_recovering(self) -> bool: ...
 
     def propose(self, payload: bytes, done: Callable[[ProposeOutcome], None]) -> None: ...
 
@@ -109,7 +113,10 @@ class Proposer:
                 origin.answer(row[0], Answer.NO_LEADER)
             return
         for row in rows[:room]:
-            if self._may_propose(row[2]):
+            # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
+            if self._raft.is_recovering and row[2] != _RAISE_FOR_RECOVERY:
+                origin.answer(row[0], Answer.NO_LEADER)
+            elif self._may_propose(row[2]):
                 self._queue.append((row, origin))
             elif self._may_hear_more():  # a moment after an election: the gateway asks again
                 origin.answer(row[0], Answer.NO_LEADER)

@@ -178,13 +178,20 @@ class Rounds:
         ]
 
     def _record_recovery(self) -> None:
-        """After `sos recover` the survivors' list goes into the log before any other (protocols.md 3.7)."""
+        """After `sos recover` the survivors' list goes into the log before any other (protocols.md 3.7).
+
+        Before it the level at which its epoch keeps version ids apart, if all survivors have that release (decision 106).
+        """
         node = self._member
         survivors = node.raft.list_to_record
-        if survivors is not None:
-            nodes = [member.node for member in survivors.members]
-            log.warning("core.recovered", members=nodes, epoch=survivors.epoch)
-            node.raft.propose(encode_members(survivors), lambda _: None)
+        if survivors is None or node.may_hear_more_levels():
+            return
+        if node.applied_level() < levels.FIFTH <= node.lowest_level():
+            self._propose(RaiseLevel(level=levels.FIFTH))
+            return
+        nodes = [member.node for member in survivors.members]
+        log.warning("core.recovered", members=nodes, epoch=survivors.epoch)
+        node.raft.propose(encode_members(survivors), lambda _: None)
 
     def each_second(self) -> None:
         node = self._member

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.model import Versioning, VersionNumber
 from sos.telemetry import log
 
 if TYPE_CHECKING:
-    from sos.catalog.model import BlobId, BlobRecord, UploadId
+    from sos.catalog.model import BlobId, BlobRecord, BucketRecord, UploadId
     from sos.catalog.views import View
     from sos.service.access import CatalogAccess
     from sos.service.members import MemberAddresses
+
+# What clients call a version, by the cluster's secret (``sos.s3.version_ids``).
+VersionId = Callable[[bytes, VersionNumber], str]
 
 _PAGE: Final = 500  # rows decoded without an await
 _NAMED_MAX: Final = 16  # told in the status; the log has them all
@@ -22,7 +27,10 @@ _LISTED_MAX: Final = 100_000
 class Damaged:
     """The list of one node, kept true by ``note``. What nobody can read is found by nobody else: hence the names."""
 
-    def __init__(self, access: CatalogAccess, members: MemberAddresses) -> None:
+    def __init__(
+        self, access: CatalogAccess, members: MemberAddresses, version_id: VersionId
+    ) -> None:
+        self._version_id = version_id
         self._access = access
         self._members = members
         self._blobs: dict[BlobId, None] = {}
@@ -52,28 +60,39 @@ class Damaged:
             self._blobs[blob] = None
             log.error("scrub.blob.damaged", blob=blob.hex(), bytes=record.size_bytes)
 
-    async def find_names(self) -> None:
-        """Look through all keys, if the list changed: no row leads from a blob to its objects. Raises: Unavailable."""
+    async def find_names(self, *, anew: bool = False) -> None:
+        """Look through all keys, if the list changed: no row leads from a blob to its objects. Raises: Unavailable.
+
+        ``anew``: also if it did not; objects that share a blob come and go.
+        """
         wanted = frozenset(self._blobs)
-        if wanted == self._named:
+        if wanted == self._named and not anew:
             return
         found: list[str] = []
         uploads = await self._find_uploads(wanted) if wanted else set()
         for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
             after: str | None = ""
             while after is not None:
-                keys, after = self._access.peek(
+                versions, after = self._access.peek(
                     partial(_objects, bucket.bucket_id, wanted | uploads, after)
                 )
-                for key in keys:
-                    log.error("scrub.object.damaged", bucket=bucket.name, key=key)
-                    found.append(f"{bucket.name}/{key}")
+                found += [self._tell(bucket, key, version) for key, version in versions]
                 await asyncio.sleep(0)  # requests go first
         for upload in sorted(uploads):
             if (name := self._access.peek(partial(_unfinished, upload))) is not None:
                 log.error("scrub.upload.damaged", upload=name)
                 found.append(name)
         self._objects, self._named = found, wanted
+
+    def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber) -> str:
+        """Log it, and name it. Where keys have versions, neither a new one nor a delete marker lets go of the damaged one."""
+        if bucket.versioning is Versioning.NEVER:
+            log.error("scrub.object.damaged", bucket=bucket.name, key=key)
+            return f"{bucket.name}/{key}"
+        secret = self._access.peek(lambda view: view.formation().token_secret)
+        called = self._version_id(secret, version)
+        log.error("scrub.object.damaged", bucket=bucket.name, key=key, version_id=called)
+        return f"{bucket.name}/{key} (only its version {called})"
 
     async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
         """Whose parts the blobs are: objects in parts name their upload."""
@@ -88,7 +107,7 @@ class Damaged:
 
 def _objects(
     bucket_id: int, wanted: frozenset[BlobId | UploadId], after: str, view: View
-) -> tuple[list[str], str | None]:
+) -> tuple[list[tuple[str, VersionNumber]], str | None]:
     return view.objects_of(bucket_id, wanted, after, _PAGE)
 
 

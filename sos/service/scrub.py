@@ -27,7 +27,7 @@ from sos.limits import (
     SCRUB_REPAIR_S_MAX,
     SCRUB_START_S,
 )
-from sos.service.damaged import Damaged
+from sos.service.damaged import Damaged, VersionId
 from sos.service.pace import Pace
 from sos.service.scrub_memory import Position
 from sos.telemetry import Seldom, log
@@ -70,6 +70,7 @@ class Scrub:
         clock: Clock,
         bytes_s: int,
         memory: ScrubMemory,
+        version_id: VersionId,
         start_s: float = SCRUB_START_S,
         repair_s_max: float = SCRUB_REPAIR_S_MAX,
     ) -> None:
@@ -100,7 +101,7 @@ class Scrub:
         self._found = 0
         self._repaired = 0
         self._open: dict[BlobId, Expected] = {}  # found bad here, not made again yet
-        self._damaged = Damaged(access, members)
+        self._damaged = Damaged(access, members, version_id)
         self._owed_after = b""
         self._saved_at = clock.monotonic()
 
@@ -363,7 +364,7 @@ class Scrub:
         while True:
             await self._settle()
             if all(blob in self._damaged for blob in self._open):
-                await self._damaged.find_names()
+                await self._damaged.find_names(anew=True)
                 return
             if self._clock.monotonic() >= end:
                 log.error("scrub.unrepaired", blobs=len(self._open))

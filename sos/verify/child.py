@@ -135,7 +135,11 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
     blobs = str(directory / "blobs")
     disk = ReadOnlyDisk()
     total, done, count = view.counters().blob_bytes, 0, 0
+    members = {member.node for member in view.members()}
     for record in _named(view):
+        if members.isdisjoint(record.holders):
+            what = "no member is known to have a good copy: `sos scrub` names the objects"
+            teller.finding("blobs", _below(directory, record.blob), what)
         if node not in record.holders:
             continue
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -10,12 +11,14 @@ from sos.errors import EXIT_REMOVED, EXIT_USAGE
 from tests.integration.changing import address_of, member_arguments, run_sos
 from tests.integration.cluster import Cluster, TestNode
 from tests.integration.stores import (
+    BUCKET,
     KIB,
     content,
     get,
     make_bucket,
     put,
     put_ok,
+    request,
     until,
     wait_in_sync,
 )
@@ -106,6 +109,38 @@ def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
             cluster.start_node(node)
         cluster.wait_ready(others)
         assert get(others[0], "k").body == b"before"
+
+
+def _put_versions(node: TestNode, body: bytes) -> list[str]:
+    replies = [request(node, "PUT", f"/{BUCKET}/k", body=body) for _ in range(12)]
+    assert {reply.status for reply in replies} == {200}
+    return [reply.headers["x-amz-version-id"] for reply in replies]
+
+
+def test_the_id_of_a_version_that_was_lost_is_not_given_again(tmp_path: Path) -> None:
+    """P1: the log has those indexes a second time, and a client that deleted its old versions deleted the new ones."""
+    with Cluster(tmp_path) as cluster:
+        cluster.start()
+        first, second, survivor = cluster.nodes
+        make_bucket(first)
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        assert request(first, "PUT", f"/{BUCKET}", query="versioning=", body=enabled).status == 200
+        kept = _put_versions(first, b"kept")
+        cluster.wait_in_sync()
+        assert cluster.stop_node(survivor) == 0
+        cluster.wait_ready([first, second])
+        lost = _put_versions(first, b"lost")
+        first.kill()
+        second.kill()
+
+        _goes_on_alone(cluster, survivor)
+        new = _put_versions(survivor, b"new")
+
+        for version in lost:
+            reply = request(survivor, "GET", f"/{BUCKET}/k", query=f"versionId={version}")
+            assert reply.status == 404
+        listed = request(survivor, "GET", f"/{BUCKET}", query="versions=").body.decode()
+        assert re.findall("<VersionId>(.*?)<", listed) == [*kept, *new][::-1]
 
 
 def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:

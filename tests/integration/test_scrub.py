@@ -15,7 +15,7 @@ import pytest
 from sos.admin.client import ask
 from sos.cli.doctor import Finding, Severity, diagnose
 from sos.settings import Address
-from tests.integration.changing import replace
+from tests.integration.changing import replace, run_sos
 from tests.integration.cluster import (
     REPOSITORY,
     ROOT_SECRET_KEY,
@@ -36,6 +36,7 @@ from tests.integration.stores import (
     make_bucket,
     metric,
     put_ok,
+    request,
     wait_in_sync,
 )
 
@@ -218,3 +219,30 @@ def test_a_gateway_killed_in_the_middle_of_a_repair(cluster: Cluster, point: str
     wait_in_sync(cluster, node)
     check_sound(node, blob_of(node, point))
     check_all(cluster, {point: body})
+
+
+def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path) -> None:
+    """Scenario 49: the name of the key alone led to deleting its good version; `verify` called such a directory clean."""
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        make_bucket(node)
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        assert request(node, "PUT", f"/{BUCKET}", query="versioning=", body=enabled).status == 200
+        first = request(node, "PUT", f"/{BUCKET}/a", body=content("a", MIB))
+        source = (("x-amz-copy-source", f"/{BUCKET}/a"),)
+        copied = request(node, "PUT", f"/{BUCKET}/b", headers=source)
+        of_a, of_b = (reply.headers["x-amz-version-id"] for reply in (first, copied))
+        _flip(blob_file(node, blob_of(node, "a")))
+        put_ok(node, "a", b"sound")
+        names = [f"{BUCKET}/a (only its version {of_a})", f"{BUCKET}/b (only its version {of_b})"]
+
+        assert _scrub(node, "--now")[1]["nodes"][0]["damaged_objects"] == names
+        assert request(node, "DELETE", f"/{BUCKET}/a", query=f"versionId={of_a}").status == 204
+        assert _scrub(node, "--now")[1]["nodes"][0]["damaged_objects"] == names[1:]
+
+        assert get(node, "a").body == b"sound"
+        assert cluster.stop_node(node) == 0
+        verified = run_sos("verify", str(node.data))
+        assert verified.returncode == 1
+        assert "no member is known to have a good copy" in verified.stdout

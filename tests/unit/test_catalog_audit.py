@@ -152,7 +152,7 @@ def test_rows_in_slices_and_objects_of_blobs(tmp_path: Path) -> None:
         key: str | None = ""
         while key is not None:
             page, key = view.objects_of(bucket.bucket_id, wanted, key, 1)
-            found += page
+            found += [name for name, _ in page]
         assert found == [LONG, "z"]
         assert view.objects_of(bucket.bucket_id, frozenset({BlobId(bytes(16))}), "", 100) == (
             [],
@@ -205,7 +205,8 @@ def test_blobs_lead_to_older_versions_and_objects_in_parts(tmp_path: Path) -> No
         uploads, after = view.uploads_with(frozenset({blob_id(3)}), b"", 9)
         assert (uploads, after) == ({upload}, None)
         wanted: frozenset[BlobId | UploadId] = frozenset({blob_id(1), upload})
-        assert view.objects_of(bucket.bucket_id, wanted, "", 9) == (["old", "parts"], None)
+        versions, last = view.objects_of(bucket.bucket_id, wanted, "", 9)
+        assert ([key for key, _ in versions], last) == (["old", "parts"], None)
     store.close()
 
 

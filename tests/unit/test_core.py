@@ -45,6 +45,7 @@ class FakeConsensus:
 
     def __init__(self, *, is_leader: bool = True, leader: str | None = N1) -> None:
         self.is_leader = is_leader
+        self.is_recovering = False
         self.leader = leader
         self.entries: list[tuple[bytes, Callable[[ProposeOutcome], None]]] = []
         self.sent: list[tuple[str, bytes]] = []

@@ -20,7 +20,7 @@ from sos.blob.wire import Hello, NoCommonVersion, WireError, decode_hello, encod
 from sos.catalog import keys
 from sos.catalog.codec import command_level, decode_command, encode_command, encode_entry
 from sos.catalog.command_codec import COMMAND_LEVELS
-from sos.catalog.commands import CreateBucket, Operation
+from sos.catalog.commands import CreateBucket, Operation, RaiseLevel
 from sos.catalog.environment import DATA_FILE, begin, open_writer
 from sos.catalog.model import Checksum, ChecksumAlgorithm, NodeId
 from sos.catalog.probe import probe
@@ -34,7 +34,7 @@ from sos.core.messages import AppKind, AppRefused, NodeReport, UnknownKind
 from sos.core.newcomers import Newcomer
 from sos.core.proposer import Proposer
 from sos.errors import EXIT_USAGE, MadeByNewer, NotYet, OutcomeUnknown
-from sos.levels import FIRST, FOURTH, SECOND, THIRD, UNKNOWN
+from sos.levels import FIFTH, FIRST, FOURTH, SECOND, THIRD, UNKNOWN
 from sos.link.protocol import Answer, answer_of
 from sos.link.waiting import Operations
 from sos.packing import pack
@@ -148,6 +148,22 @@ def test_a_leader_that_has_not_heard_all_members_yet_refuses_nothing_for_good() 
             b"a" * 16: (Answer.NO_LEADER, b""),
             b"b" * 16: (Answer.NOT_YET, b""),
         }
+
+    asyncio.run(scenario())
+
+
+def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
+    """Decision 106: any other command would get the number of a lost one; its gateway asks again."""
+
+    async def scenario() -> None:
+        raft, origin = FakeConsensus(), FakeOrigin()
+        raft.is_recovering = True
+        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: FIFTH)
+        early, raising = encode_command(put("k")), encode_command(RaiseLevel(level=FIFTH))
+        proposer.submit([(b"a" * 16, 1, early), (b"b" * 16, 1, raising)], origin)
+        await asyncio.sleep(0)
+        assert origin.answers == {b"a" * 16: (Answer.NO_LEADER, b"")}
+        assert (len(raft.entries), proposer.level) == (1, FIFTH)
 
     asyncio.run(scenario())
 

@@ -27,6 +27,7 @@ from sos.clock import SystemClock
 from sos.disk import SystemDisk, SystemFile
 from sos.errors import FatalStop, Unavailable
 from sos.limits import KIB, MIB
+from sos.s3.version_ids import version_id
 from sos.service.access import CatalogAccess
 from sos.service.members import MemberAddresses
 from sos.service.scrub import Scrub
@@ -86,9 +87,9 @@ class Catalog:
 
     def objects_of(
         self, bucket_id: int, blobs: frozenset[BlobId], after: str, limit: int
-    ) -> tuple[list[str], str | None]:
+    ) -> tuple[list[tuple[str, int]], str | None]:
         assert bucket_id == _BUCKET.bucket_id
-        return [f"object-{int.from_bytes(name)}" for name in sorted(blobs)], None
+        return [(f"object-{int.from_bytes(name)}", 0) for name in sorted(blobs)], None
 
     def uploads_with(
         self, blobs: frozenset[BlobId], after: bytes, limit: int
@@ -144,6 +145,7 @@ class Bed:
             scan_catalog=lambda: asyncio.sleep(0),
             self_id=N1,
             clock=SystemClock(),
+            version_id=version_id,
             memory=ScrubMemory(self.directory / "scrub", N1),
             **{"bytes_s": 1 << 40, "start_s": 0.0, "repair_s_max": 0.0, **more},
         )
