@@ -17,7 +17,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import uvloop
 
@@ -43,7 +43,7 @@ from sos.disk import Disk, SystemDisk, is_no_space
 from sos.disk_errors import SCRUB_NAME
 from sos.disk_sizes import disk_sizes
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, Corruption, FatalStop, StartRefused
-from sos.free_memory import give_back
+from sos.free_memory import FreeMemory
 from sos.inherit import Inheritance, receive
 from sos.limits import DRAIN_S_MAX, SCRUB_PARALLEL
 from sos.link import CoreLink, NodeState
@@ -81,6 +81,8 @@ from sos.service.upkeep import Upkeep
 from sos.siblings import Siblings
 from sos.telemetry import Metrics, log
 from sos.tls import Certificate
+
+T = TypeVar("T")
 
 _HASH_THREADS: Final = 4  # MD5 of large bodies; more threads than cores only queue
 _DRAIN_S: Final = DRAIN_S_MAX / 2  # the supervisor's own deadline leaves the core its share
@@ -192,6 +194,8 @@ async def _run(inheritance: Inheritance) -> None:
             opens_new_buckets=config.s3.new_bucket_acl == "open",
             superset=config.s3.superset,
         )
+        memory = FreeMemory(_memory(config).short_at, forget_unneeded)
+        stack.callback(memory.close)
         app = S3App(
             settings=settings,
             ids=SystemIds(),
@@ -199,19 +203,23 @@ async def _run(inheritance: Inheritance) -> None:
             clock=clock,
             shows_index=config.test.enabled,
             streamed_bytes_max=_memory(config).answers,
+            is_memory_short=memory.is_short,
+            tls_bodies_max=_memory(config).tls_bodies,
         )
         tls = None
         if config.s3.tls_cert:
             certificate = Certificate(config.s3.tls_cert, config.s3.tls_key)
             stack.callback(loop.create_task(certificate.watch()).cancel)
-            tls = certificate.context
-        server = HttpServer(app)
+            tls = await _unless_stopped(certificate.context(), stop)
+            if tls is None:
+                return
+        server = HttpServer(app, is_memory_short=memory.is_short)
         await server.listen(inheritance.sockets["s3"], tls)
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         link.start()
-        stack.callback(loop.create_task(give_back(forget_unneeded)).cancel)
-        state = await _formed_or_stopped(link, stop)
+        stack.callback(loop.create_task(memory.give_back()).cancel)
+        state = await _unless_stopped(link.wait_formed(), stop)
         if state is None:
             _end_if_removed(link)
             return
@@ -247,16 +255,16 @@ def _end_if_removed(link: CoreLink) -> None:
         raise FatalStop("this node was removed from the cluster", exit_code=EXIT_REMOVED)
 
 
-async def _formed_or_stopped(link: CoreLink, stop: asyncio.Event) -> NodeState | None:
-    """The state once the cluster is formed; None when the gateway is to end before."""
-    formed = asyncio.ensure_future(link.wait_formed())
+async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | None:
+    """None when the gateway is to end before that comes."""
+    came = asyncio.ensure_future(awaited)
     stopped = asyncio.ensure_future(stop.wait())
-    await asyncio.wait((formed, stopped), return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait((came, stopped), return_when=asyncio.FIRST_COMPLETED)
     stopped.cancel()
-    if not formed.done():
-        formed.cancel()
+    if not came.done():
+        came.cancel()
         return None
-    return formed.result()
+    return came.result()
 
 
 async def open_gateway(

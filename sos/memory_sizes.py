@@ -11,21 +11,36 @@ from sos.limits import MIB, STREAMED_BYTES_MAX
 # Measured at rest: the supervisor with the core, and each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
+# What TLS reads ahead of a large body that nobody takes yet, in buffers that never shrink.
+_TLS_BODY_BYTES: Final = 2 * MIB
 _GROUPS: Final = "/sys/fs/cgroup"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemorySizes:
-    """Bytes that one gateway may hold: of ``uploads`` on their way in, and of ``answers`` on their way out."""
+    """Bytes that one gateway may hold: of ``uploads`` on their way in, and of ``answers`` on their way out.
+
+    ``short_at``: who holds more in all, for whatever it is, refuses newcomers; the rest is for what is under way.
+    """
 
     uploads: int
     answers: int
+    short_at: int
+
+    @property
+    def tls_bodies(self) -> int:
+        """How many large bodies may come over TLS at a time."""
+        return self.uploads // _TLS_BODY_BYTES
 
 
 def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
     """Half of what is left beside the processes for uploads, a quarter for answers, a quarter for everything else."""
     rest = max(memory_bytes - _CORE_BYTES - gateways * _GATEWAY_BYTES, 64 * MIB) // gateways
-    return MemorySizes(uploads=rest // 2, answers=min(STREAMED_BYTES_MAX, rest // 4))
+    return MemorySizes(
+        uploads=rest // 2,
+        answers=min(STREAMED_BYTES_MAX, rest // 4),
+        short_at=_GATEWAY_BYTES + rest * 3 // 4,
+    )
 
 
 def gateways_for(memory_bytes: int, cores: int) -> int:

@@ -85,6 +85,7 @@ class Node:
         self._gateway_failures: dict[int, int] = {}
         self._restarts: dict[int, float] = {}  # gateway -> when to start it again
         self._deadline: float | None = None
+        self._is_killed = False  # by ``kill``
 
     def start(self) -> None:
         """Spawn the core and the gateways; they wait for each other. Raises: StartRefused."""
@@ -93,6 +94,7 @@ class Node:
         self.phase = NodePhase.RUNNING
         self.exit_code = 0
         self._deadline = None
+        self._is_killed = False
         for number in range(self.config.node.gateways):
             self._gateway_failures[number] = 0
             self._start_gateway(number)
@@ -103,6 +105,7 @@ class Node:
 
     def kill(self) -> None:
         """End the node as a power cut would: SIGKILL to every process."""
+        self._is_killed = True
         for child in [*self._gateways.values(), *([self._core] if self._core else [])]:
             child.process.kill()
 
@@ -193,6 +196,10 @@ class Node:
                 f"sos: {who} of {self.config.node.name} died of {name}: all of the catalog is read, for damage would explain that\n"
             )
             suspect(Path(self.config.node.data, "catalog"))
+        elif code == -signal.SIGKILL and self.phase is NodePhase.RUNNING and not self._is_killed:
+            sys.stderr.write(
+                f"sos: {who} of {self.config.node.name} was killed: if not by a person, then for want of memory (see `dmesg`)\n"
+            )
 
     def _core_ended(self, code: int) -> None:
         """The node ends with its core: gateways without one could only refuse."""

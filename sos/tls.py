@@ -5,12 +5,19 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Final
 
+from sos.cipher import validity
+from sos.clock import Clock
 from sos.errors import StartRefused
 from sos.telemetry import log
 
 _LOOK_S: Final = 2.0  # how often the files are looked at: two calls of stat
+_RENEW_WITHIN: Final = timedelta(days=14)
+
+_Stamps = tuple[tuple[int, ...] | None, ...]  # of certificate and key; None: not there
 
 
 def tls_context(certificate_path: str, key_path: str) -> ssl.SSLContext:
@@ -32,52 +39,109 @@ class Certificate:
     """The files of a certificate, and the context that a listener keeps while they change.
 
     A handshake takes the newest pair that was whole; connections that are open are not touched. A pair that cannot be
-    used (half written, of different keys) is logged, and the one before stays.
+    used (half written, of different keys) is logged and tried again, and the one before stays.
     """
 
     def __init__(self, certificate_path: str, key_path: str) -> None:
-        """Raises: StartRefused."""
         self._paths = (certificate_path, key_path)
-        self._stamp = self._look()
-        self.context = tls_context(certificate_path, key_path)
-        self._newest = self.context
+        self._stamp: _Stamps | None = None  # of the pair in use
+        self._refused: tuple[_Stamps, str] | None = None  # logged last
+        self._newest: ssl.SSLContext | None = None
+        self._is_usable = asyncio.Event()
+
+    async def context(self) -> ssl.SSLContext:
+        """For a listener, once ``watch`` found a pair. A gateway may start during a renewal: that is no reason to end its node."""
+        await self._is_usable.wait()
+        assert self._newest is not None
         # Called for every handshake, with or without a server name.
-        self.context.sni_callback = self._choose
+        self._newest.sni_callback = self._choose
+        return self._newest
 
     def _choose(
         self, connection: ssl.SSLObject | ssl.SSLSocket, _name: str, _context: ssl.SSLContext
     ) -> None:
+        assert self._newest is not None
         connection.context = self._newest
 
     async def watch(self) -> None:
         """For ever; ends by cancellation."""
         while True:
+            self._reload()
             await asyncio.sleep(_LOOK_S)
-            self.reload()
 
-    def reload(self) -> None:
+    def _reload(self) -> None:
         """Use the files as they are now, if they changed and can be used."""
-        stamp = self._look()
+        stamp = _stamps(self._paths)
         if stamp == self._stamp:
             return
-        self._stamp = stamp
         try:
             self._newest = tls_context(*self._paths)
         except StartRefused as error:
-            log.error("s3.tls.kept", reason=str(error))
-        else:
+            # Tried again all the same: descriptors may have been short.
+            if self._refused != (stamp, str(error)):
+                event = "s3.tls.awaited" if self._newest is None else "s3.tls.kept"
+                log.error(event, reason=str(error))
+            self._refused = (stamp, str(error))
+            return
+        if self._stamp is not None:
             log.info("s3.tls.reloaded", certificate=self._paths[0])
+        self._stamp, self._refused = stamp, None
+        self._is_usable.set()
 
-    def _look(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return tuple(_stamp(path) for path in self._paths)
+
+class CertificateWarnings:
+    """What a person has to know of the files, before clients fail or the node is started again."""
+
+    def __init__(self, certificate_path: str, key_path: str, clock: Clock) -> None:
+        self._paths = (certificate_path, key_path)
+        self._clock = clock
+        self._stamp: _Stamps | None = None  # of the pair that was usable last
+        self._trouble: str | None = None
+        self._validity: tuple[datetime, datetime] | None = None
+        self._look()
+
+    def warnings(self) -> list[str]:
+        """One line, or none."""
+        if self._clock.monotonic() - self._looked_at >= _LOOK_S:
+            self._look()
+        if self._trouble is not None:
+            return [
+                f"{self._trouble}; mend these files: until then no gateway that is started again serves, and this node does not start"
+            ]
+        if self._validity is None:
+            return []
+        begin, end = self._validity
+        left = end - datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
+        # Tools renew at a third or so of its life, be that hours or a year.
+        if left > min(_RENEW_WITHIN, (end - begin) / 10):
+            return []
+        ends = "ends" if left > timedelta() else "ended"
+        return [f"the certificate {self._paths[0]} {ends} at {end:%F %T}Z: put a new one there"]
+
+    def _look(self) -> None:
+        self._looked_at, stamp = self._clock.monotonic(), _stamps(self._paths)
+        if stamp == self._stamp and self._trouble is None:
+            return
+        try:
+            tls_context(*self._paths)
+            self._validity = validity(Path(self._paths[0]).read_bytes())
+        except (StartRefused, OSError) as error:
+            self._trouble = str(error)
+        else:
+            self._stamp, self._trouble = stamp, None
 
 
-def _stamp(path: str) -> tuple[int, int, int] | None:
+def _stamps(paths: tuple[str, str]) -> _Stamps:
+    return tuple(_stamp(path) for path in paths)
+
+
+def _stamp(path: str) -> tuple[int, ...] | None:
+    """Changes with the content, and with owner and mode."""
     try:
         found = os.stat(path)
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return found.st_ino, found.st_size, found.st_ctime_ns
 
 
 def _no_password() -> str:

@@ -93,11 +93,12 @@ tests:
           - {labels: '{alertname="SosDiskFillsUp"}', value: 1}
           - {labels: '{alertname="SosWarnings"}', value: 1}
 
-  - name: leaders change all the time, and clients notice
+  - name: leaders and gateways change all the time, and clients notice
     interval: 1m
     input_series:
       - *leader
       - {series: 'sos_raft_term{process="core"}', values: 1+1x20}
+      - {series: 'sos_gateways_lost_total{process="core"}', values: 0+1x20}
       - {series: 'sos_s3_requests_total{status="200"}', values: 0+100x20}
       - {series: 'sos_s3_requests_total{status="503"}', values: 0+5x20}
       - {series: 'sos_s3_request_seconds_bucket{operation="PutObject",le="1.0"}', values: 0+90x20}
@@ -108,5 +109,6 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="SosElections"}', value: 1}
+          - {labels: '{alertname="SosGatewaysDie"}', value: 1}
           - {labels: '{alertname="SosRequestErrors"}', value: 1}
           - {labels: '{alertname="SosSlowRequests"}', value: 1}

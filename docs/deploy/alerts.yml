@@ -89,6 +89,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a warning for a person, if only to delete a quarantine"
           action: "sos doctor on that node says what to do."
+      - alert: SosGatewaysDie
+        expr: increase(sos_gateways_lost_total[1h]) > 2
+        labels: {severity: ticket}
+        annotations:
+          summary: "Gateways of {{ $labels.instance }} end again and again, and with them their requests"
+          action: "Its log says how; if they are killed, see dmesg and give the node more memory."
       - alert: SosElections
         expr: delta(max(sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}

@@ -1,5 +1,6 @@
 # Three nodes on one machine, for trying it out: docker compose -f docs/deploy/compose.yaml up
 # For a real cluster run one node per machine; the settings are the same.
+# A fourth node gets SOS_JOIN and SOS_LISTEN in place of SOS_SEEDS.
 x-node: &node
   build:
     context: ../..

@@ -24,6 +24,10 @@ class CoreMetrics:
 
     def __init__(self) -> None:
         self._metrics = Metrics()
+        self._lost_gateways = self._metrics.counter(
+            "sos_gateways_lost",
+            "Gateways that ended under their core, and with them their requests",
+        )
         self._count = 0
         self._scraping = asyncio.Lock()
         self._page, self._page_of = b"", 0  # the last one, and of which scrape
@@ -190,6 +194,7 @@ class CoreMetrics:
 
     def forget(self, gateway: Connection) -> None:
         """The gateway is gone: do not wait for it."""
+        self._lost_gateways.add()
         for key in [key for key in self._waiting if key[1] is gateway]:
             self._waiting.pop(key).cancel()
 

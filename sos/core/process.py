@@ -52,6 +52,7 @@ from sos.raft.transport import NodeTransport
 from sos.settings import reached_at
 from sos.suspicion import suspect
 from sos.telemetry import log
+from sos.tls import CertificateWarnings
 
 _LOOK_S: Final = 1.0  # so long `status` waits to learn whether this node is ready
 _HAND_OVER_S: Final = 1.5  # of the drain
@@ -89,6 +90,10 @@ class CoreProcess:
         self._catalog = Path(opened.directory.part("catalog"))
         self._inquiry = CrashInquiry(self._catalog, self.stop_now)
         self.metrics = CoreMetrics()
+        s3 = self._config.s3
+        self._certificate = (
+            CertificateWarnings(s3.tls_cert, s3.tls_key, self._clock) if s3.tls_cert else None
+        )
 
     # --- start and end ----------------------------------------------------------------------------
     async def run(self) -> int:
@@ -432,6 +437,8 @@ class CoreProcess:
         """What this node put aside, and what else a person has to end; not who is away, which has metrics of its own."""
         is_member = self._member is not None and self._member.contacts.is_listed
         told = returning.warnings(self._disk, self._config.node.data, is_member=is_member)
+        if self._certificate is not None:
+            told += self._certificate.warnings()
         if self._member is not None:
             told += alone.warnings(self._config.node, self._member.raft.members)
         if self._member is not None and self._member.raft.is_recovering:

@@ -65,7 +65,11 @@ class S3App:
         clock: Clock,
         shows_index: bool = False,
         streamed_bytes_max: int = STREAMED_BYTES_MAX,
+        is_memory_short: Callable[[], bool] = lambda: False,
+        tls_bodies_max: int = 1000,
     ) -> None:
+        self._tls_bodies_left = tls_bodies_max
+        self._is_memory_short = is_memory_short
         self._clock = clock
         self._gate: Gate | None = None
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
@@ -182,6 +186,9 @@ class S3App:
         if wire.method == "HEAD" and refusal.status in _ABOUT_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
+        del (
+            refusal
+        )  # its traceback has this frame: a cycle, in which the request's bytes would stay
         return response
 
     async def _serve(
@@ -202,18 +209,27 @@ class S3App:
                 return await self._cors.preflight(head, target)
         if target.kind is Kind.POST_OBJECT and self._forms is not None:
             return await self._forms.post(head, target, body, connection)
-        verified, key = await self._gate.admit(head, target.bucket)
-        return await self._dispatch(
-            Exchange(
-                head=head,
-                target=target,
-                verified=verified,
-                access_key=AccessKeyId(verified.access_key),
-                key=key,
-                raw_body=body,
-                client=connection,
+        # Counted before anything is waited for: TLS reads on meanwhile.
+        is_counted = self._settings.scheme == "https" and body.is_large
+        if is_counted and not self._tls_bodies_left:
+            raise SlowDown(message="No memory is left for another upload.", close=True)
+        self._tls_bodies_left -= is_counted
+        try:
+            verified, key = await self._gate.admit(head, target.bucket)
+            return await self._dispatch(
+                Exchange(
+                    head=head,
+                    target=target,
+                    verified=verified,
+                    access_key=AccessKeyId(verified.access_key),
+                    key=key,
+                    raw_body=body,
+                    client=connection,
+                    is_memory_short=self._is_memory_short,
+                )
             )
-        )
+        finally:
+            self._tls_bodies_left += is_counted
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
         document = render_error(

@@ -19,6 +19,7 @@ from sos.s3.errors import (
     IncompleteBody,
     MaxMessageLengthExceeded,
     RequestTimeout,
+    SlowDown,
 )
 from sos.s3.request_body import BodyCut, BodyIdle
 from sos.service.requests import UploadDigests
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 _INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # a hop to a thread costs as much as hashing this
 # Blocks end at multiples of these: then nothing waits for the next one.
 _UNITS: Final = (512 * KIB, 128 * KIB)
+_SMALL_DOCUMENT_BYTES: Final = 64 * KIB  # taken also while memory is short
 Buffer = bytes | memoryview
 
 
@@ -179,7 +181,7 @@ def _cut(data: bytes, *, is_ended: bool) -> tuple[Buffer, bytes]:
 
 
 async def read_document(exchange: Exchange, plan: BodyPlan) -> bytes:
-    """A whole request document, verified. Raises: MaxMessageLengthExceeded and what ``Upload`` raises."""
+    """A whole request document, verified. Raises: MaxMessageLengthExceeded, SlowDown, and what ``Upload`` raises."""
     running = BodyDigests(plan.digests)
     pieces: list[bytes] = []
     size = 0
@@ -187,6 +189,8 @@ async def read_document(exchange: Exchange, plan: BodyPlan) -> bytes:
         size += len(piece)
         if size > plan.bytes_max:
             raise MaxMessageLengthExceeded
+        if size > _SMALL_DOCUMENT_BYTES and exchange.is_memory_short():
+            raise SlowDown(message="No memory is left for a document of this size.")
         running.update(piece)
         pieces.append(piece)
     running.finish()

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest longer
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
-_PIPELINED_BYTES_MAX: Final = 256 * KIB
+_PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
+_TLS_AHEAD_BYTES: Final = 64 * KIB  # TLS reads on behind a pause until it has this, or a look more
 _BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # RFC 9112, 2.2: ignored before a request
 _TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
 
@@ -107,6 +108,8 @@ class Connection(asyncio.Protocol):
         transport = cast("asyncio.Transport", transport)  # uvloop's does not say so by its class
         self._transport = transport
         self._can_half_close = transport.can_write_eof()
+        if hasattr(transport, "set_read_buffer_limits"):
+            transport.set_read_buffer_limits(high=_TLS_AHEAD_BYTES, low=_TLS_AHEAD_BYTES // 2)
         self.limit_queue(WRITE_QUEUE_BYTES_MAX)
         self.deadline = self.loop.time() + KEEP_ALIVE_S_MAX
         self._task = self.loop.create_task(self._run())
@@ -132,7 +135,8 @@ class Connection(asyncio.Protocol):
                 or is_no_head(self._pending)
             ):
                 self._wake()
-        elif len(self._pending) > _PIPELINED_BYTES_MAX:
+        # Also right behind a head: the loop reads up to 8 MiB of one socket before the request has its turn.
+        if len(self._pending) > _PENDING_BYTES_MAX:
             self._pause_reading()
 
     def eof_received(self) -> bool:
@@ -150,6 +154,12 @@ class Connection(asyncio.Protocol):
         self._wake()
         self.resume_writing()
         self._on_close(self)
+        if self._task is not None:
+            self._task.add_done_callback(self._let_go)
+
+    def _let_go(self, _: object) -> None:
+        """Body and transport refer back to this one: their megabyte must not wait for the collector of cycles."""
+        self._transport = self._body = None
 
     def pause_writing(self) -> None:
         if self._writable is None:

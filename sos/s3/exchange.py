@@ -6,7 +6,7 @@ import base64
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Callable, Sequence
 
     from sos.catalog.model import AccessKeyId, AccessKeyRecord
     from sos.clock import IdSource
@@ -71,6 +71,7 @@ class Exchange(NamedTuple):
     key: AccessKeyRecord
     raw_body: RawBody
     client: Client
+    is_memory_short: Callable[[], bool]  # of the gateway
 
 
 class Response(NamedTuple):

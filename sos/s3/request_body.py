@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from copy import copy
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.limits import (
@@ -92,6 +93,13 @@ class RequestBody:
         self._slow_bytes = 0
 
     @property
+    def is_large(self) -> bool:
+        """Whether more may be still to come than a queue takes."""
+        return not self.complete and (
+            self._decoder is not None or self._remaining > QUEUE_BYTES_MAX
+        )
+
+    @property
     def drain_is_hopeless(self) -> bool:
         """True if more is to come than is worth reading for the sake of the connection."""
         return self._continue_due or self._error is not None or self._remaining > DRAIN_BYTES_MAX
@@ -172,7 +180,7 @@ class RequestBody:
         """
         while not (self._next or self._queue):
             if self._error is not None:
-                raise self._error
+                raise copy(self._error)  # the one that is kept must get no traceback: a cycle
             if self.complete:
                 self._tell_to_go_on()
                 return b""
@@ -211,9 +219,8 @@ class RequestBody:
         self._slow_s += waited_s
         if self._slow_s >= CLIENT_SLOW_S_MAX and not self.complete and self._error is None:
             if self._slow_bytes + self._queued_bytes < CLIENT_BYTES_S_MIN * self._slow_s:
-                error = BodyIdle()
-                self.fail(error)
-                raise error
+                self.fail(BodyIdle())
+                raise BodyIdle
             self._slow_s, self._slow_bytes = 0.0, 0
 
     async def discard(self) -> bool:

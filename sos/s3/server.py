@@ -29,7 +29,8 @@ _SWEPT_PAUSE_S: Final = 0.02
 _CLIENTS_SHARE: Final = (
     2  # of the descriptors one in two: the others are for blobs and links to nodes
 )
-_CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB
+_CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48
+_CLIENTS_MIN: Final = 16  # so few are not why memory is short
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
 
@@ -55,7 +56,7 @@ class _Client(Connection):
 
 
 class _Refusal(asyncio.Protocol):
-    """A newcomer for whom no descriptors are left: 503, whatever it was going to ask."""
+    """A newcomer for whom no descriptors or memory are left: 503, whatever it was going to ask."""
 
     def __init__(self, others: set[_Refusal]) -> None:
         self._others = others
@@ -93,8 +94,11 @@ def _crowded() -> bytes:
 class HttpServer:
     """Accepts connections and hands their requests to ``handler`` until it is closed."""
 
-    def __init__(self, handler: RequestHandler) -> None:
+    def __init__(
+        self, handler: RequestHandler, *, is_memory_short: Callable[[], bool] = lambda: False
+    ) -> None:
         self._handler = handler
+        self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")
@@ -170,10 +174,12 @@ class HttpServer:
 
     def _make_connection(self) -> asyncio.Protocol:
         count = len(self._connections) + self._handshakes[_Client]
+        loop = asyncio.get_running_loop()
         if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
-            loop = asyncio.get_running_loop()
+            if count >= _CLIENTS_MIN and self._is_memory_short():
+                return _Refusal(self._refused)
             return _Client(self._handler, loop, self._remember, self._forget)
-        now = asyncio.get_running_loop().time()
+        now = loop.time()
         if now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=count, descriptors_max=descriptors_max())

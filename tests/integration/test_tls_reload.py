@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
+import resource
 import shutil
+import signal
 import ssl
 from pathlib import Path
 
 import pytest
 
+from sos.clock import ManualClock, SystemClock
+from sos.tls import Certificate, CertificateWarnings
 from tests.compat.raw import Credentials, RawClient
 from tests.compat.tls import make_certificate
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -39,18 +45,16 @@ def put(served: Path, pair: tuple[Path, Path]) -> None:
         (served / "new").rename(served / name)
 
 
+def _flags(served: Path) -> list[str]:
+    return [f"--s3-tls-cert={served}/certificate.pem", f"--s3-tls-key={served}/key.pem"]
+
+
 def test_new_files_are_served_and_nothing_is_dropped(
     tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
     """New handshakes see the new certificate; an open connection goes on; files that cannot be used change nothing."""
     served, (one, two) = pairs
-    flags = [
-        "--s3-tls-cert",
-        str(served / "certificate.pem"),
-        "--s3-tls-key",
-        str(served / "key.pem"),
-    ]
-    with Cluster(tmp_path / "cluster", count=1, flags=flags) as cluster:
+    with Cluster(tmp_path / "cluster", count=1, flags=_flags(served)) as cluster:
         cluster.start()
         (node,) = cluster.nodes
         trusted = ssl.create_default_context(cafile=str(one[0]))
@@ -76,6 +80,7 @@ def test_new_files_are_served_and_nothing_is_dropped(
             )
             assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
             assert client.request("GET", "/bucket/k").body == b"x"
+            until(lambda: "mend these files" in str(node.status()), "a person is told", 15)
 
             put(served, one)
             until(
@@ -84,3 +89,56 @@ def test_new_files_are_served_and_nothing_is_dropped(
                 deadline_s=15,
             )
             assert client.request("GET", "/bucket/k").body == b"x"
+
+
+def test_a_gateway_that_starts_during_a_renewal_waits(
+    tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]
+) -> None:
+    """Scenario 90: it ended its node, and with it a vote. That it was killed is in the log, and counted."""
+    served, (one, two) = pairs
+    with Cluster(tmp_path / "cluster", count=1, flags=_flags(served)) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        put(served, (one[0], two[1]))
+
+        os.kill(node.children()["gateway-0"], signal.SIGKILL)
+
+        until(lambda: "s3.tls.awaited" in node.log_path.read_text(), "the next one waits", 15)
+        assert "gateway 0 of n1 was killed" in node.log_path.read_text()
+        assert 'sos_gateways_lost_total{process="core"} 1.0' in node.admin("/metrics")[1]
+        put(served, two)
+        cluster.wait_ready()
+        assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
+
+
+@pytest.mark.parametrize(("hours", "words"), [(18, None), (20, "ends at"), (25, "ended at")])
+def test_a_person_is_warned_in_the_last_tenth_of_a_certificate(
+    tmp_path: Path, hours: int, words: str | None
+) -> None:
+    """This one holds from a day ago until tomorrow."""
+    certificate, key = make_certificate(tmp_path)
+    clock = ManualClock(wall_ms=SystemClock().wall_ms() + hours * 3_600_000)
+
+    told = CertificateWarnings(str(certificate), str(key), clock).warnings()
+
+    assert told == [] if words is None else words in told[0]
+
+
+def test_files_that_could_not_be_opened_are_tried_again(tmp_path: Path) -> None:
+    """Scenario 44: a renewal that met a shortage of descriptors was never taken."""
+    certificate = Certificate(*map(str, make_certificate(tmp_path)))
+
+    async def scenario() -> None:
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+        try:
+            watching = asyncio.create_task(certificate.watch())
+            context = asyncio.create_task(certificate.context())
+            await asyncio.sleep(0)
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+        assert not context.done()
+        await asyncio.wait_for(context, 15)
+        watching.cancel()
+
+    asyncio.run(scenario())

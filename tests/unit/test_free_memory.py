@@ -33,10 +33,12 @@ def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
             done = True
 
         async def wait() -> None:
-            task = asyncio.get_running_loop().create_task(free_memory.give_back(forget))
+            memory = free_memory.FreeMemory(0, forget)
+            task = asyncio.get_running_loop().create_task(memory.give_back())
             for _ in range(5):
                 await asyncio.sleep(0)
             task.cancel()
+            memory.close()
 
         asyncio.run(wait())
 

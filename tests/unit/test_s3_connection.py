@@ -35,6 +35,7 @@ class Handler:
         self.connection = Connection(self, asyncio.get_running_loop(), lambda _: None)
         transport = create_autospec(asyncio.Transport, instance=True)
         transport.is_closing.return_value = False
+        self.transport = transport
         self.connection.connection_made(transport)
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
@@ -63,6 +64,25 @@ def test_a_compressed_body_stays_as_it_is() -> None:
         return await handler.bodies.get()
 
     assert asyncio.run(received()) == body
+
+
+def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
+    """P18: before the request had its turn, all that the socket held was taken, megabytes for each of hundreds."""
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (MIB // 2)
+
+    async def scenario() -> None:
+        handler = Handler()
+        await asyncio.sleep(0)
+
+        handler.connection.data_received(head + bytes(MIB // 4))
+
+        handler.transport.pause_reading.assert_called_once()
+        await asyncio.sleep(0)
+        handler.transport.resume_reading.assert_called_once()
+        handler.connection.data_received(bytes(MIB // 4))
+        assert await handler.bodies.get() == bytes(MIB // 2)
+
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("is_awaited", [False, True])

@@ -1,0 +1,162 @@
+"""What clients can make a gateway hold: nothing of a request that is over, and no more than its share at a time (P18)."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from sos.limits import KIB, MIB
+from sos.supervisor import raise_descriptor_limit
+from tests.chaos.rest import usage
+from tests.compat.tls import make_certificate
+from tests.integration.cluster import Cluster, TestNode
+from tests.integration.stores import BUCKET, ROOT, make_bucket, put, request, until
+from tests.load.client import signed_head
+
+_GROWN_BYTES_MAX: Final = 24 * MIB
+_SMALL: Final = f"--memory-bytes={192 * MIB}"
+
+
+def _held_bytes(node: TestNode) -> int:
+    return usage([node])[f"{node.name} gateway-0"].memory_bytes
+
+
+def _connect(node: TestNode) -> socket.socket:
+    return socket.create_connection((node.host, node.s3_port), timeout=30)
+
+
+def _tls(directory: Path) -> tuple[list[str], ssl.SSLContext]:
+    """Flags for a node, and the trust of its clients."""
+    certificate, key = make_certificate(directory)
+    flags = [f"--s3-tls-cert={certificate}", f"--s3-tls-key={key}"]
+    return flags, ssl.create_default_context(cafile=str(certificate))
+
+
+@pytest.mark.parametrize("is_tls", [False, True], ids=["HTTP", "HTTPS"])
+def test_a_request_that_was_refused_leaves_nothing_behind(tmp_path: Path, is_tls: bool) -> None:
+    """Its bytes hung in cycles until a collection: without a key, 900 in turn had the kernel kill the gateway of a small node."""
+    flags, trust = _tls(tmp_path)
+    head = (
+        b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 500000\r\nConnection: close\r\n\r\n"
+    )
+    upload = head + bytes(500_000)
+    with Cluster(tmp_path / "cluster", count=1, flags=flags if is_tls else []) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        before, refused = _held_bytes(node), 0
+
+        for _ in range(300):
+            raw = _connect(node)
+            client = trust.wrap_socket(raw, server_hostname=node.host) if is_tls else raw
+            # TLS cannot close half: who still sends may be reset before the answer is read.
+            with client, suppress(OSError):
+                client.sendall(upload)
+                refused += client.recv(100).startswith(b"HTTP/1.1 40")
+
+        assert refused
+        assert _held_bytes(node) - before < _GROWN_BYTES_MAX
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> Iterator[TestNode]:
+    """A node whose gateway is short of memory at 96 MiB."""
+    with Cluster(tmp_path, count=1, flags=[_SMALL]) as cluster:
+        cluster.start()
+        make_bucket(cluster.nodes[0])
+        yield cluster.nodes[0]
+
+
+def _is_refused(client: socket.socket, data: bytes) -> bool:
+    """Send; whether a 503 has come by then."""
+    with suppress(ConnectionError):
+        client.sendall(data)
+    client.setblocking(False)
+    with suppress(BlockingIOError, ConnectionError):
+        return client.recv(100, socket.MSG_PEEK).startswith(b"HTTP/1.1 503")
+    return False
+
+
+def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
+    """Scenario 45: each could take 8 MiB that nobody counted. It is over by itself."""
+    head = signed_head(
+        ROOT,
+        method="POST",
+        host=f"{small.host}:{small.s3_port}",
+        path=f"/{BUCKET}",
+        query="delete=",
+        payload="UNSIGNED-PAYLOAD",
+        content_length=8 * MIB,
+        headers=(("content-md5", "A" * 22 + "=="),),
+    )
+    with ExitStack() as stack:
+        clients = [stack.enter_context(_connect(small)) for _ in range(30)]
+        for client in clients:
+            _is_refused(client, head + bytes(7 * MIB))
+
+        assert _held_bytes(small) < 120 * MIB
+        assert 10 < sum(_is_refused(client, b"") for client in clients) < 30
+
+    until(lambda: put(small, "k", bytes(MIB)) == 200, "uploads are taken again", 20.0)
+
+
+def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
+    """Scenario 45: only descriptors bounded them; 8,000 with half a head each had the gateway killed."""
+    raise_descriptor_limit()
+    begun = b"GET /" + b"a" * (15 * KIB) + b" HTTP/1.1\r\nX: " + b"b" * (7 * KIB)
+    with ExitStack() as stack:
+        for count in range(4000):
+            _is_refused(stack.enter_context(_connect(small)), begun)
+            if count % 100 == 0 and _is_crowded(small):
+                break
+        else:
+            pytest.fail(f"nobody is refused at {_held_bytes(small) // MIB} MiB")
+
+        assert _held_bytes(small) < 120 * MIB
+
+    until(lambda: put(small, "k", bytes(MIB)) == 200, "clients are served again", 20.0)
+
+
+def _is_crowded(node: TestNode) -> bool:
+    try:
+        return request(node, "GET", "/").status == 503
+    except ConnectionError:  # only some are told at a time
+        return True
+
+
+def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> None:
+    """Scenario 45: TLS reads a megabyte of each ahead, and 80 at a time had the gateway killed. Each place comes back."""
+    flags, trust = _tls(tmp_path)
+    with Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL]) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        host = f"{node.host}:{node.s3_port}"
+
+        def begin(stack: ExitStack, path: str, size_bytes: int) -> bytes:
+            client = stack.enter_context(
+                trust.wrap_socket(_connect(node), server_hostname=node.host)
+            )
+            expects = (("expect", "100-continue"),) if size_bytes else ()
+            client.sendall(
+                signed_head(
+                    ROOT, method="PUT", host=host, path=path, headers=expects,
+                    payload="UNSIGNED-PAYLOAD", content_length=size_bytes,
+                )
+            )  # fmt: skip
+            return client.recv(100).split()[1]
+
+        def statuses() -> list[bytes]:
+            with ExitStack() as stack:
+                return [begin(stack, f"/{BUCKET}/k", MIB) for _ in range(18)]
+
+        with ExitStack() as stack:
+            assert begin(stack, f"/{BUCKET}", 0) == b"200"
+        expected = [b"100"] * 16 + [b"503"] * 2
+
+        assert statuses() == expected
+        until(lambda: statuses() == expected, "who went away has no place any more", 20.0)
