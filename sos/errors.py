@@ -9,9 +9,8 @@ EXIT_USAGE: Final = 2  # wrong flags, configuration, seed list, key: nothing was
 EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on journal, vote, catalog or blob sync
 EXIT_SHORT: Final = 75  # EX_TEMPFAIL: no descriptor or no memory for what must be written
 EXIT_DAMAGE: Final = 76  # the node's own state failed its checks at start or while running
-EXIT_REMOVED: Final = (
-    77  # EX_NOPERM: a committed member list removed this node: starting it again is of no use
-)
+# EX_NOPERM: a committed member list removed this node: starting it again is of no use.
+EXIT_REMOVED: Final = 77
 EXIT_BUG: Final = 70  # EX_SOFTWARE: an invariant of ours is broken; stopping keeps replicas equal
 # Each with what there is too little of.
 SHORTAGE_ERRNOS: Final = {

@@ -48,12 +48,10 @@ PEER_DEAD_S: Final = 2.0
 PEER_PING_S: Final = 0.5
 # So long a node is refused for another one with its name or identity before it ends: that may be its own dead connection.
 PEER_CONFLICT_S_MAX: Final = 2.5 * PEER_DEAD_S
-BLOB_DURABLE_S_MAX: Final = (
-    30.0  # the syncs of a complete blob: most of it was written while it streamed
-)
-PEER_BODY_IDLE_S_MAX: Final = (
-    30.0  # a blob under way between nodes stands still: longer than a silent client may
-)
+# The syncs of a complete blob: most of it was written while it streamed.
+BLOB_DURABLE_S_MAX: Final = 30.0
+# A blob under way between nodes stands still: longer than a silent client may.
+PEER_BODY_IDLE_S_MAX: Final = 30.0
 
 # --- resync and upkeep --------------------------------------------------------------------------
 # Per returning member: at 390 MiB/s the p99 of 4 KiB requests beside it rose fivefold on two cores.
@@ -66,9 +64,8 @@ RESYNC_BUNDLE_BLOB_BYTES: Final = 128 * KIB
 RESYNC_PARALLEL_BUNDLES: Final = 4  # half of them come while the others are synced
 RESYNC_PARALLEL_LARGE: Final = 4  # and large ones: what is asked for at once comes in one burst
 RESYNC_LARGE_BYTES: Final = 256 * KIB  # a blob beyond this is one of those
-RESYNC_BATCH_BLOBS: Final = (
-    1024  # blobs asked for in one message: a kill repeats at most the unreported ones
-)
+# Blobs asked for in one message: a kill repeats at most the unreported ones.
+RESYNC_BATCH_BLOBS: Final = 1024
 RESYNC_BATCH_BYTES: Final = 64 * MIB
 SNAPSHOT_KEPT_S: Final = 600.0  # an unread copy of the catalog is removed after this
 SNAPSHOT_COPIES_MAX: Final = 2
@@ -80,9 +77,8 @@ SCRUB_FILE_BYTES_MIN: Final = 128 * KIB
 SCRUB_PERIOD_S: Final = 24 * 3600.0  # from the end of one paced pass to the start of the next
 SCRUB_START_S: Final = 300.0  # a node that just started has its log and its blobs to catch up with
 SCRUB_PARALLEL: Final = 2  # unpaced: one waits for the disk while the other computes
-SCRUB_REPAIR_S_MAX: Final = (
-    90.0  # what a pass that was asked for waits until its finds are made again
-)
+# What a pass that was asked for waits until its finds are made again.
+SCRUB_REPAIR_S_MAX: Final = 90.0
 
 # --- objects and requests -----------------------------------------------------------------------
 BLOCK_BYTES: Final = 1 * MIB

@@ -23,9 +23,8 @@ from sos.errors import Corruption
 from sos.limits import BLOCK_BYTES, MIB
 
 SLICE_BYTES: Final = 4 * MIB  # read without a pause: 40 ms of a slow disk
-_GROUP_MAX: Final = (
-    64  # small replicas checked in one job of a thread: a job costs 0.1 ms by itself
-)
+# Small replicas checked in one job of a thread: a job costs 0.1 ms by itself.
+_GROUP_MAX: Final = 64
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

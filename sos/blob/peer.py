@@ -245,9 +245,8 @@ class PeerServer:
             await self._send_blob(exchange, blob_id)
         except FileNotFoundError:
             await exchange.answer(Status.NOT_HERE)
-            if "any" not in exchange.query and self._is_named(
-                blob_id
-            ):  # else only who is listed is asked
+            # Else only who is listed is asked.
+            if "any" not in exchange.query and self._is_named(blob_id):
                 self._on_lost(blob_id)
         except Corruption:
             self._bad_copies.report(blob_id)

@@ -36,9 +36,8 @@ from sos.limits import (
 from sos.resolver import Resolver
 
 SCAN_S_MAX: Final = 120.0  # a peer reads the names of all its blobs
-IDLE_CONNECTIONS_MAX: Final = (
-    32  # per peer; more concurrent uploads than that open their own each time
-)
+# Per peer; more concurrent uploads than that open their own each time.
+IDLE_CONNECTIONS_MAX: Final = 32
 
 IDLE_S_MAX: Final = 60.0  # what a rare moment of many calls opened is not kept for ever
 

@@ -42,9 +42,8 @@ _PIECE_S_MAX: Final = 4.0
 _WINDOW_BYTES_MAX: Final = 8 * MIB  # queued for one member of one write
 _WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES
 _WINDOWS_BYTES: Final = 64 * MIB  # shared by the writes of this process
-_REST_S_MIN: Final = (
-    0.02  # design, section 5: how long the members beyond the quorum are waited for
-)
+# Design, section 5: how long the members beyond the quorum are waited for.
+_REST_S_MIN: Final = 0.02
 _REST_S_MAX: Final = 1.0
 
 assert BLOCK_BYTES % PIECE_BYTES == 0

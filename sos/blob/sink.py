@@ -31,9 +31,8 @@ _SCARCE_BYTES: Final = 8 * MIB
 # A copy syncs each block, or the next sync of a client's write has to empty the disk's cache of it. Once the disk has not
 # kept up, so much goes without (docs/decisions/0101).
 _UNSYNCED_BYTES: Final = 64 * MIB
-_READ_AGAIN_SHARE: Final = (
-    32  # a block that is here costs that part of the turns of one that is copied
-)
+# A block that is here costs that part of the turns of one that is copied.
+_READ_AGAIN_SHARE: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

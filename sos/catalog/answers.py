@@ -54,9 +54,8 @@ class Rejection(Enum):
     BUCKET_NEVER_VERSIONED = 32  # it has only "null" versions
     DELETE_NEEDS_TIME = 33  # it would make a delete marker, and the command does not say when
     NO_SUCH_UPLOAD = 40
-    KEY_CHANGED_DURING_UPLOAD = (
-        41  # a conditional Complete whose key was written or deleted since Create
-    )
+    # A conditional Complete whose key was written or deleted since Create.
+    KEY_CHANGED_DURING_UPLOAD = 41
     PART_CHECKSUM_TYPE = 42  # the part's checksum is not of the upload's algorithm
     PART_CHECKSUM_MISSING = 43  # a COMPOSITE upload wants one with every part
     COMPLETE_TYPE_MISMATCH = 44  # x-amz-checksum-type is not that of Create

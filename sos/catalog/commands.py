@@ -168,9 +168,8 @@ class ReportHolders:
     sequence: int
     gained: tuple[BlobId, ...]
     lost: tuple[BlobId, ...]
-    owes_lost: bool = (
-        False  # also what it was never counted for: a new member that could not get it
-    )
+    # Also what it was never counted for: a new member that could not get it.
+    owes_lost: bool = False
 
 
 @value()

@@ -121,9 +121,8 @@ class ObjectRecord:
     checksum: Checksum
     headers: StoredHeaders
     commit_index: int  # log index of the entry that wrote it
-    number: int = (
-        0  # ``Position.number`` of its command; 0: written before the bucket was ever versioned
-    )
+    # ``Position.number`` of its command; 0: written before the bucket was ever versioned.
+    number: int = 0
     is_null: bool = True  # its version id is "null"; else it is made from ``number``
     is_marker: bool = False  # a delete marker: no bytes, no headers
     older: int = 0  # of the current version: how many noncurrent ones the key has
@@ -184,9 +183,8 @@ class BucketRecord:
     versioning: Versioning = Versioning.NEVER
     version_count: int = 0  # noncurrent versions, and current delete markers
     owner: AccountId = AccountId("")
-    access_epoch: int = (
-        0  # ``Position.number`` of the last change of who may do what; 0: as created
-    )
+    # ``Position.number`` of the last change of who may do what; 0: as created.
+    access_epoch: int = 0
     configured: int = 0  # bit ``1 << setting.value`` for each ``BucketSetting`` that has a row
     upload_count: int = 0  # multipart uploads in progress
 
@@ -258,9 +256,8 @@ class Stored:
     commit_index: int
     version: VersionNumber | None = None  # None: the bucket was never versioned
     composite: bool = False
-    source_version: VersionNumber | None = (
-        None  # of a copy, if the source's bucket was ever versioned
-    )
+    # Of a copy, if the source's bucket was ever versioned.
+    source_version: VersionNumber | None = None
     expiry: Expiry | None = None  # by the bucket's lifecycle
 
 

@@ -287,9 +287,8 @@ class RowWriter(RowReader):
         state.forgotten_count += 1
         forgotten = records.encode_forgotten(record.size_bytes)
         self._add(keys.forgotten_key(state.index, blob), forgotten)
-        if (
-            keys.first_index_of(blob) >= state.sweep_floor
-        ):  # below it the floor alone forbids the id
+        # Below it the floor alone forbids the id.
+        if keys.first_index_of(blob) >= state.sweep_floor:
             self._add(keys.tombstone_key(blob), records.encode_tombstone(state.index))
         self._purge_forgotten()
         self._purge_tombstones(_PURGED_WITH_EACH)

@@ -20,9 +20,8 @@ from sos.config import Address
 from sos.raft.quarantine import KEPT_WORDS
 
 _SLOW_SYNC_MS = 100.0  # a leader this slow hands over, if another one is clearly faster
-_ROOM_SHARE_MIN = (
-    0.1  # of the disk: below it a person should plan, long before the reserve refuses writes
-)
+# Of the disk: below it a person should plan, long before the reserve refuses writes.
+_ROOM_SHARE_MIN = 0.1
 
 # How the reasons begin why a link is down (``raft/dialing``, ``raft/transport``) that say no more than that it is.
 _AWAY = ("not reachable", "it does not answer", "silent for", "connection lost", "the other side")

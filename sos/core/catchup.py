@@ -19,9 +19,8 @@ from sos.telemetry import log
 _OWED_S: Final = 1.0  # late answers of a write arrive within this, and need no resync
 _IN_SYNC_OWED_S: Final = 5.0  # design, section 5
 _RETRY_S: Final = 1.0
-_RETRY_S_MAX: Final = (
-    30.0  # of blobs that nobody can give now: asked for again at once when members come or go
-)
+# Of blobs that nobody can give now: asked for again at once when members come or go.
+_RETRY_S_MAX: Final = 30.0
 # Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
 _LOW_RETRY_S: Final = 120.0
 _FEW_BLOBS: Final = 256  # cost little to go through, and one may replace a bad copy
@@ -51,9 +50,8 @@ class MemberView:
     owes_only_lost: bool = False  # blobs that no member has a good copy of: nothing to wait for
     is_disk_low: bool = False
     since_index: int | None = None  # of the log: since when it is a member; None: not applied yet
-    is_listed: bool = (
-        True  # else a learner: it owes nothing yet, and misses what is named meanwhile
-    )
+    # Else a learner: it owes nothing yet, and misses what is named meanwhile.
+    is_listed: bool = True
 
 
 @dataclass(slots=True)

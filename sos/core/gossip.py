@@ -20,9 +20,8 @@ from sos.raft.quarantine import ONLY_COPY
 
 REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
-_UP_TO_DATE_S: Final = (
-    1.5  # nor does an older report say that its sender keeps up: two may get lost
-)
+# Nor does an older report say that its sender keeps up: two may get lost.
+_UP_TO_DATE_S: Final = 1.5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

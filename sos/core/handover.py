@@ -15,9 +15,8 @@ from sos.clock import Clock
 
 _SLOW_SYNC_S: Final = 0.1  # a disk that is well takes 0.2 to 20 ms
 _SLOW_FOR_S: Final = 1.5  # three looks in a row
-_OLD_FOR_S: Final = (
-    15.0  # where a majority forgot, whoever knows more ends first, and the others go on
-)
+# Where a majority forgot, whoever knows more ends first, and the others go on.
+_OLD_FOR_S: Final = 15.0
 _OLD_KEPT_S: Final = 10.0  # who says so is also looked for at other addresses, and not heard then
 _CLEARLY: Final = 4.0  # so many times faster is better beyond doubt
 _TRY_AGAIN_S: Final = 5.0  # nobody held the whole log in time

@@ -65,9 +65,8 @@ _APPLY_GATHER_S: Final = 0.04
 _DOUBT_BITS: Final = 32
 _ANSWER_MAX: Final = 255  # a later release may know more answers than this one
 _REMOVED_S: Final = 1.5  # so long a removed node still answers whoever asked it for that
-_EXPIRY_PERIODS: Final = (
-    60  # an hour: new rules take effect within it, what they let go at midnight
-)
+# An hour: new rules take effect within it, what they let go at midnight.
+_EXPIRY_PERIODS: Final = 60
 # Then no leader answered, or this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
 _OLD_GENERATION_S: Final = 30.0  # gateways change to a new generation with their next view

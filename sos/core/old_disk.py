@@ -13,9 +13,8 @@ from typing import Any, Final
 
 from sos.clock import Clock
 
-_SPARED_S: Final = (
-    3.0  # several tables of the leader: another one may be about to go, or was just lost
-)
+# Several tables of the leader: another one may be about to go, or was just lost.
+_SPARED_S: Final = 3.0
 _LEADERLESS_S: Final = 5.0  # an election takes a second or two
 
 

@@ -207,9 +207,8 @@ class CoreProcess:
             stop=self.stop_now,
         )
         member.start()
-        if (
-            was_formed
-        ):  # not before it knows the members, and whom lists removed: nobody else may end it
+        # Not before it knows the members, and whom lists removed: nobody else may end it.
+        if was_formed:
             await self._transport.start()
         log.info(
             "core.started",

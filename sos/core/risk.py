@@ -13,9 +13,8 @@ from sos.catalog.model import NodeId
 from sos.clock import Clock
 
 _AGAIN_S_MIN: Final = 2.0
-_UNNEEDED_S_MAX: Final = (
-    10.0  # nobody counted for so long: what was found before is of another time
-)
+# Nobody counted for so long: what was found before is of another time.
+_UNNEEDED_S_MAX: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

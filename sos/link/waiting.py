@@ -16,9 +16,8 @@ from sos.errors import NoMajority, NotYet, OutcomeUnknown, QueueFull, Unavailabl
 from sos.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
 from sos.link.protocol import Answer, Barrier
 
-_LEADERLESS_S_MAX: Final = (
-    READ_BARRIER_S_MAX  # without a leader this long: 503 (design, section 12)
-)
+# Without a leader this long: 503 (design, section 12).
+_LEADERLESS_S_MAX: Final = READ_BARRIER_S_MAX
 
 
 class _Operation:

@@ -10,9 +10,8 @@ from urllib.parse import quote
 from sos.prove.load import Pacer
 from sos.prove.s3 import NO_BUCKET, Fate, Outcome, Store, insist, xml_rows, xml_text
 
-_USELESS_MAX = (
-    3  # pages in a row of which nothing went: a listing may be a moment late, but not for ever
-)
+# Pages in a row of which nothing went: a listing may be a moment late, but not for ever.
+_USELESS_MAX = 3
 _LATE_S = 0.5
 _SILENT_MAX = 3  # requests in a row without an answer
 

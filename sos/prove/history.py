@@ -63,9 +63,8 @@ class Op:
     client: str = ""
     at_rest: bool = False  # read when nobody had written for a while
     is_absent_ok: bool = False  # a conditional DELETE may also succeed where there is no object
-    is_doubtful: bool = (
-        False  # perhaps not the store's own answer: counts only where no other contradicts it
-    )
+    # Perhaps not the store's own answer: counts only where no other contradicts it.
+    is_doubtful: bool = False
 
     def touched(self) -> tuple[str, ...]:
         """The registers that this op reads or writes: keys, uploads and their parts."""

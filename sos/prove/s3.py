@@ -61,9 +61,8 @@ class Outcome:
     repeated: tuple[str, ...] = ()  # keys of more than one entry
     is_truncated: bool = False  # another page follows
     next_token: str = ""
-    is_doubtful: bool = (
-        False  # perhaps not the store's own answer, but that of a machine in front of it
-    )
+    # Perhaps not the store's own answer, but that of a machine in front of it.
+    is_doubtful: bool = False
 
     @property
     def is_busy(self) -> bool:

@@ -74,9 +74,8 @@ class Barriers:
         self._answer_confirmed()
         core, rounds = self._core, self._rounds
         term = core.term()
-        if (
-            core.own_term_committed()
-        ):  # before that, acknowledged entries may lie above our commit index
+        # Before that, acknowledged entries may lie above our commit index.
+        if core.own_term_committed():
             seq = rounds.begin(
                 now_s=self._clock.monotonic(), term=term, commit_index=core.commit_index()
             )

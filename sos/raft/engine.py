@@ -26,9 +26,8 @@ from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"
 LIBRARY_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
-COMMAND: Final = (
-    b"\x00"  # syncobj._COMMAND_TYPE.REGULAR: the first byte of an entry that carries a payload
-)
+# Syncobj._COMMAND_TYPE.REGULAR: the first byte of an entry that carries a payload.
+COMMAND: Final = b"\x00"
 NO_OP: Final = b"\x01"  # syncobj._COMMAND_TYPE.NO_OP: the whole entry
 
 _METHODS: Final = [

@@ -24,9 +24,8 @@ from sos.raft.journal_format import (
 )
 from sos.raft.journal_load import TEMPORARY_SUFFIX, LoadedLog, Segment, segment_path, stopped
 
-_DROPPED_MAX: Final = (
-    2  # segments a call: unlinking 64 MiB takes about 10 ms, and this is asked often
-)
+# Segments a call: unlinking 64 MiB takes about 10 ms, and this is asked often.
+_DROPPED_MAX: Final = 2
 _READ_BYTES: Final = 1024 * 1024  # of one read of old entries
 # Overwriting zeros that are written takes 0.2 ms a sync here, first writes into reserved space 0.33 ms:
 # those change the file's extents, and that goes through the file system's own journal.

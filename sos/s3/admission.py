@@ -113,9 +113,8 @@ class Admission:
     _set_acl = ""  # that the bucket, or an object that is there, is to get
     _document: Mapping[str, str] | None = None  # what it says for policies; None: not read yet
     _context: Mapping[str, str] | None = None  # condition keys, once a policy asks for any
-    depends_on_object = (
-        False  # a policy asked for the object's tags, which change without its epoch
-    )
+    # A policy asked for the object's tags, which change without its epoch.
+    depends_on_object = False
 
     def __init__(
         self,

@@ -248,9 +248,8 @@ class Connection(asyncio.Protocol):
         transport = self._transport
         if transport is not None and (self._writable is not None or transport.is_closing()):
             size = transport.get_write_buffer_size()
-            if (
-                self._stalled_bytes - size >= CLIENT_BYTES_S_MIN * BODY_IDLE_S_MAX
-            ):  # slow, but it reads
+            # Slow, but it reads.
+            if self._stalled_bytes - size >= CLIENT_BYTES_S_MIN * BODY_IDLE_S_MAX:
                 self._stalled_bytes = size
                 self.deadline = now + BODY_IDLE_S_MAX
             else:

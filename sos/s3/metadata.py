@@ -21,9 +21,8 @@ META_PREFIX: Final = "x-amz-meta-"
 DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 
 _ENCODED_WORD: Final = re.compile(r"=\?[^?]+\?[BbQq]\?[^?]*\?=", re.ASCII)
-_WORD_BYTES: Final = (
-    45  # of UTF-8 in one encoded word: base64 makes 60 of them, a word has at most 75
-)
+# Of UTF-8 in one encoded word: base64 makes 60 of them, a word has at most 75.
+_WORD_BYTES: Final = 45
 _PLAIN: Final = StoredHeaders()
 SYSTEM_NAMES: Final = frozenset(
     {

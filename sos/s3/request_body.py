@@ -21,9 +21,8 @@ if TYPE_CHECKING:
 
 # Received, not yet consumed, by a body that nobody reads yet; then the socket is left alone.
 QUEUE_BYTES_MAX: Final = 128 * KIB
-_GATHER_S_MAX: Final = (
-    5.0  # what a slow client sent goes on, so that members see that the body is alive
-)
+# What a slow client sent goes on, so that members see that the body is alive.
+_GATHER_S_MAX: Final = 5.0
 
 
 class BodyCut(Exception):

@@ -28,12 +28,10 @@ _SHARE_BYTES: Final = 2 * BLOCK_BYTES
 _PIECE_BYTES: Final = 64 * KIB
 _PIECE_BYTES_MIN: Final = 2 * KIB
 _UNREAD_BYTES_MAX: Final = 4 * MIB  # by all clients without a share ...
-_UNREAD_PIECES: Final = (
-    64  # ... who get pieces of what is left: many small ones beside a few large ones
-)
-_UNSENT_PIECES: Final = (
-    8  # what the kernel may take of such a client's answer beyond what it has room for
-)
+# ... who get pieces of what is left: many small ones beside a few large ones.
+_UNREAD_PIECES: Final = 64
+# What the kernel may take of such a client's answer beyond what it has room for.
+_UNSENT_PIECES: Final = 8
 _UNSENT_FIRST_BYTES: Final = 256 * KIB  # the same of the first block at full speed
 _TURNS: Final = 4  # at a time; each holds two blocks, beside the budget
 _TURN_S_MAX: Final = 0.05  # after it others have their turn, if any wait

@@ -26,9 +26,8 @@ if TYPE_CHECKING:
 _SWEEP_S: Final = 0.5  # deadlines are seconds: one timer for all connections instead of one each
 _SWEPT_MAX: Final = 100  # at a time: thousands that came together also end together, and others have their turn between
 _SWEPT_PAUSE_S: Final = 0.02
-_CLIENTS_SHARE: Final = (
-    2  # of the descriptors one in two: the others are for blobs and links to nodes
-)
+# Of the descriptors one in two: the others are for blobs and links to nodes.
+_CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word

@@ -27,9 +27,8 @@ if TYPE_CHECKING:
     from sos.service.courtesy import Courtesy
 
 T = TypeVar("T")
-_BEHIND_RETRY_S: Final = (
-    0.002  # the core applied it already: a reopened environment shows it at once
-)
+# The core applied it already: a reopened environment shows it at once.
+_BEHIND_RETRY_S: Final = 0.002
 
 
 _LAST_ANSWER_S: Final = 0.5  # a small body leaves in less

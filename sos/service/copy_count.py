@@ -12,9 +12,8 @@ if TYPE_CHECKING:
 
 _Found = TypeVar("_Found")
 _ROWS: Final = 256  # at a time: a gateway answers nobody for the millisecond that they take
-_PAUSE_S: Final = (
-    0.01  # between two of these: a tenth of one core, and a million blobs within a minute
-)
+# Between two of these: a tenth of one core, and a million blobs within a minute.
+_PAUSE_S: Final = 0.01
 
 
 class Catalog(Protocol):

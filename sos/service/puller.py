@@ -47,9 +47,8 @@ if TYPE_CHECKING:
     from sos.telemetry import Metrics
 
 ROUTE: Final = "/pull"
-ROWS: Final = (
-    256  # of the catalog at a time: a gateway answers nobody for the millisecond they take
-)
+# Of the catalog at a time: a gateway answers nobody for the millisecond they take.
+ROWS: Final = 256
 _PROGRESS_S: Final = 1.0  # a large blob takes longer than a person, or a peer, waits for news
 # Outcomes share a report: each costs every member two syncs, and reads wait for it (docs/decisions/0054).
 _GATHER_S: Final = 0.1

@@ -30,12 +30,10 @@ if TYPE_CHECKING:
 
 _PAGE: Final = 4096  # ids a page: 64 KiB on the wire
 _COMPARISON_BYTES: Final = 8
-_REST_S: Final = (
-    0.001  # after each page of rows: half of the time of the leader's gateway is its clients'
-)
-_BATCHES_MAX: Final = (
-    2  # asked for at a time: the next one is there when the last blobs of one are slow
-)
+# After each page of rows: half of the time of the leader's gateway is its clients'.
+_REST_S: Final = 0.001
+# Asked for at a time: the next one is there when the last blobs of one are slow.
+_BATCHES_MAX: Final = 2
 
 # Holders learn again how long their clients wait in peace (``courtesy``): the load may be another one by now.
 _CALM_EVERY_S: Final = 60.0

@@ -258,9 +258,8 @@ class SnapshotFetcher:
                 if attempt == _ATTEMPTS_MAX:
                     raise
                 log.warning("snapshot.fetch.resumed", peer=peer.node, offset=offset, why=str(error))
-            if (
-                offset == size_bytes
-            ):  # each piece was found right; only the end was lost, if anything
+            # Each piece was found right; only the end was lost, if anything.
+            if offset == size_bytes:
                 return
             await asyncio.sleep(_PAUSE_S)
         raise Unavailable(f"a copy of {offset} of {size_bytes} bytes")

@@ -28,9 +28,8 @@ if TYPE_CHECKING:
 _PAGE: Final = 1000
 _TURN_S: Final = 1.0
 _SWEEP_PERIODS: Final = 10  # a sweep lists every directory: once in so many raises of the floor
-_BEGUN_S: Final = (
-    600.0  # so long a copy that was interrupted may wait for the next attempt, at least
-)
+# So long a copy that was interrupted may wait for the next attempt, at least.
+_BEGUN_S: Final = 600.0
 _BAD_S: Final = 600.0  # between two looks at what is in quarantine
 _PINS_S: Final = 60.0
 _INDEX_BYTES: Final = 8  # a blob id starts with the applied index at which its upload began

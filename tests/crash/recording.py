@@ -65,9 +65,8 @@ _HARMLESS: Final = frozenset(
         "lgetxattr",
     ]
 )
-_LOCK_FILE: Final = (
-    "lock.mdb"  # LMDB makes its content anew: what is stored through the mapping counts for nothing
-)
+# LMDB makes its content anew: what is stored through the mapping counts for nothing.
+_LOCK_FILE: Final = "lock.mdb"
 
 Kind = Literal[
     "create", "write", "resize", "grow", "rename", "unlink", "mkdir", "rmdir", "sync", "mark"

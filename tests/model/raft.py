@@ -287,9 +287,8 @@ def explore(
             if comes_back is not None and not comes_back(world):
                 return found(BLOCKED, world)
             for label, after, wrong in steps(world):
-                if (
-                    wrong
-                ):  # before the look at ``came``: a sound step may have led to the same world
+                # Before the look at ``came``: a sound step may have led to the same world.
+                if wrong:
                     here = found(wrong, world)
                     return replace(here, path=(*here.path, label))
                 if after not in came:

@@ -58,9 +58,8 @@ _IS_MARKER: Final = ("x-amz-delete-marker", "true")
 _NOT_OURS: Final = "?"  # before an id in a command: apply never takes it for "null"
 _ID_CHARS_MAX: Final = 1024
 _DELETE_ATTEMPTS_MAX: Final = 8  # who may do what is changed under a batch, again and again
-_READ_ATTEMPTS_MAX: Final = (
-    3  # a key overwritten between the barrier and the first byte, again and again
-)
+# A key overwritten between the barrier and the first byte, again and again.
+_READ_ATTEMPTS_MAX: Final = 3
 
 
 class ObjectHandlers:

@@ -46,9 +46,8 @@ class Turns:
                 continue
             self.connections += 1
             first = await reader.read(_CHUNK)
-            if first.startswith(
-                b"CONNECT "
-            ):  # the client waits for the answer before it sends more
+            # The client waits for the answer before it sends more.
+            if first.startswith(b"CONNECT "):
                 writer.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
             else:
                 onward[1].write(first)

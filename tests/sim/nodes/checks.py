@@ -42,9 +42,8 @@ class Watch:
     def __init__(self, world: World) -> None:
         self.violations: list[Violation] = []
         self.machines: dict[str, Machine] = {}
-        self.is_static = (
-            True  # no disk is lost, no member leaves: only then are majorities counted here
-        )
+        # No disk is lost, no member leaves: only then are majorities counted here.
+        self.is_static = True
         self._world = world
         self._committed: dict[int, tuple[int, int]] = {}  # index -> (term, checksum)
         self._chains: dict[int, bytes] = {}

@@ -43,9 +43,8 @@ if TYPE_CHECKING:
 BUCKET: Final = "bucket"
 SIZES: Final = (0, 100, 100, 3_000, 3_000, 17_000, 17_000, 17_000, 40_000)  # inline, and blobs
 _LARGE: Final = 1_200_000  # two blocks
-_OPS_PER_KEY: Final = (
-    120  # then a fresh key: the checker's cost grows with what is pending on one key
-)
+# Then a fresh key: the checker's cost grows with what is pending on one key.
+_OPS_PER_KEY: Final = 120
 _UNKNOWN_PER_KEY: Final = 8
 _PATIENCE_S: Final = 0.5  # then a client goes on under a new name, its operation pending
 _READ_ATTEMPTS: Final = 3

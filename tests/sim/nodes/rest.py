@@ -22,9 +22,8 @@ _READ_S: Final = 60.0
 _SCRUBBED_S: Final = 120.0
 # An interrupted copy is looked at every ten minutes, and goes at the second look.
 _FORGOTTEN_S: Final = 1300.0
-_SWEPT_S: Final = (
-    90.0  # orphans grow old, the floor rises, a sweep comes by, files lose their names
-)
+# Orphans grow old, the floor rises, a sweep comes by, files lose their names.
+_SWEPT_S: Final = 90.0
 
 
 def read_all(cluster: Cluster, clients: Clients) -> None:
