@@ -204,7 +204,7 @@ async def _run(inheritance: Inheritance) -> None:
             shows_index=config.test.enabled,
             streamed_bytes_max=_memory(config).answers,
             is_memory_short=memory.is_short,
-            tls_bodies_max=_memory(config).tls_bodies,
+            tls_bytes_max=_memory(config).uploads,
         )
         tls = None
         if config.s3.tls_cert:
@@ -213,7 +213,7 @@ async def _run(inheritance: Inheritance) -> None:
             tls = await _unless_stopped(certificate.context(), stop)
             if tls is None:
                 return
-        server = HttpServer(app, is_memory_short=memory.is_short)
+        server = HttpServer(app, is_memory_short=memory.is_short, on_refused=app.count_refused)
         await server.listen(inheritance.sockets["s3"], tls)
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)

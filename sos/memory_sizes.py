@@ -11,8 +11,6 @@ from sos.limits import MIB, STREAMED_BYTES_MAX
 # Measured at rest: the supervisor with the core, and each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
-# What TLS reads ahead of a large body that nobody takes yet, in buffers that never shrink.
-_TLS_BODY_BYTES: Final = 2 * MIB
 _GROUPS: Final = "/sys/fs/cgroup"
 
 
@@ -26,11 +24,6 @@ class MemorySizes:
     uploads: int
     answers: int
     short_at: int
-
-    @property
-    def tls_bodies(self) -> int:
-        """How many large bodies may come over TLS at a time."""
-        return self.uploads // _TLS_BODY_BYTES
 
 
 def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:

@@ -198,7 +198,7 @@ class Node:
             suspect(Path(self.config.node.data, "catalog"))
         elif code == -signal.SIGKILL and self.phase is NodePhase.RUNNING and not self._is_killed:
             sys.stderr.write(
-                f"sos: {who} of {self.config.node.name} was killed: if not by a person, then for want of memory (see `dmesg`)\n"
+                f"sos: {who} of {self.config.node.name} was killed: if no line before says why, by a person or for want of memory (see `dmesg`)\n"
             )
 
     def _core_ended(self, code: int) -> None:

@@ -191,6 +191,8 @@ class Rounds:
             return
         nodes = [member.node for member in survivors.members]
         log.warning("core.recovered", members=nodes, epoch=survivors.epoch)
+        if node.applied_level() < levels.FIFTH:
+            log.warning("core.recovered.ids_may_repeat", why="a survivor is of an older release")
         node.raft.propose(encode_members(survivors), lambda _: None)
 
     def each_second(self) -> None:

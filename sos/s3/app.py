@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.catalog.model import AccessKeyId
 from sos.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
-from sos.limits import STREAMED_BYTES_MAX
+from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.s3.dates import format_http_date
 from sos.s3.errors import (
     AccessDenied,
@@ -26,7 +26,7 @@ from sos.s3.errors import (
 from sos.s3.exchange import XML, Exchange, RequestIds, Response
 from sos.s3.head import parse_head, printable
 from sos.s3.refusals import unavailable_error
-from sos.s3.request_body import BodyIdle, ClientGone
+from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
 from sos.s3.sending import AnswerSender
 from sos.s3.target import Kind, parse_target
 from sos.s3.wire import render_head
@@ -47,6 +47,9 @@ if TYPE_CHECKING:
     from sos.s3.wire import WireError, WireHead
     from sos.telemetry import Metrics
 
+# A body that nobody takes yet lies in two buffers of TLS, which never shrink, and in its queue.
+_TLS_COPIES: Final = 3
+_TLS_BYTES_MAX: Final = 2 * MIB
 # A refused HEAD has no document to name the region (S3 API: HeadBucket).
 _ABOUT_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
@@ -66,9 +69,10 @@ class S3App:
         shows_index: bool = False,
         streamed_bytes_max: int = STREAMED_BYTES_MAX,
         is_memory_short: Callable[[], bool] = lambda: False,
-        tls_bodies_max: int = 1000,
+        tls_bytes_max: int = GIB,
     ) -> None:
-        self._tls_bodies_left = tls_bodies_max
+        """``tls_bytes_max``: for what TLS reads ahead of all bodies."""
+        self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
         self._gate: Gate | None = None
@@ -146,6 +150,10 @@ class S3App:
         connection.write(self._render(response, request_id, closes=True) + response.body)
         self._requests.add(1, "None", str(refusal.status))
 
+    def count_refused(self) -> None:
+        """A connection had no place: 503, before its request was read."""
+        self._requests.add(1, "None", "503")
+
     # --- one request ----------------------------------------------------------------------------
     async def _respond(
         self,
@@ -186,9 +194,8 @@ class S3App:
         if wire.method == "HEAD" and refusal.status in _ABOUT_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
-        del (
-            refusal
-        )  # its traceback has this frame: a cycle, in which the request's bytes would stay
+        # Its traceback has this frame: a cycle, in which the request's bytes would stay.
+        del refusal
         return response
 
     async def _serve(
@@ -210,10 +217,10 @@ class S3App:
         if target.kind is Kind.POST_OBJECT and self._forms is not None:
             return await self._forms.post(head, target, body, connection)
         # Counted before anything is waited for: TLS reads on meanwhile.
-        is_counted = self._settings.scheme == "https" and body.is_large
-        if is_counted and not self._tls_bodies_left:
+        ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
+        if ahead_bytes > self._tls_bytes_left:
             raise SlowDown(message="No memory is left for another upload.", close=True)
-        self._tls_bodies_left -= is_counted
+        self._tls_bytes_left -= ahead_bytes
         try:
             verified, key = await self._gate.admit(head, target.bucket)
             return await self._dispatch(
@@ -229,7 +236,7 @@ class S3App:
                 )
             )
         finally:
-            self._tls_bodies_left += is_counted
+            self._tls_bytes_left += ahead_bytes
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
         document = render_error(
@@ -298,6 +305,12 @@ class S3App:
                 status=status,
                 ms=round(seconds * 1000, 3),
             )
+
+
+def _tls_ahead_bytes(body: RequestBody) -> int:
+    """What TLS may hold of it. A small one counts for nothing: large uploads must not shut it out."""
+    coming = body.coming_bytes
+    return 0 if coming <= QUEUE_BYTES_MAX else int(min(_TLS_COPIES * coming, _TLS_BYTES_MAX))
 
 
 class Forms(Protocol):

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest longer
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
+_RESTING_S: Final = 2.0  # by then the last answer has mostly left the buffers below this one
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
 _PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
 _TLS_AHEAD_BYTES: Final = 64 * KIB  # TLS reads on behind a pause until it has this, or a look more
@@ -270,6 +271,14 @@ class Connection(asyncio.Protocol):
         if self._waiter is not None and not self._head_started:
             self._close()
 
+    def is_resting(self, now: float) -> bool:
+        """Whether it has been waiting for a request for a while, and has nothing to send."""
+        transport, deadline = self._transport, self.deadline
+        if transport is None or deadline is None or self._waiter is None or self._head_started:
+            return False
+        is_long = now - (deadline - KEEP_ALIVE_S_MAX) >= _RESTING_S
+        return is_long and not transport.get_write_buffer_size()
+
     @property
     def is_reading_head(self) -> bool:
         """Whether a head began to arrive and has not ended."""
@@ -305,6 +314,7 @@ class Connection(asyncio.Protocol):
                 await self._finish_body(body)
                 if not self._must_close:  # else its end must know whether more of the body comes
                     self._body = None
+                    del body  # what nobody read of it would stay until the next request
                     # Pipelined: a refusal waits for nothing, and others need their turn.
                     if self._pending:
                         await asyncio.sleep(0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from copy import copy
+from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.limits import (
@@ -92,11 +93,9 @@ class RequestBody:
         self._slow_bytes = 0
 
     @property
-    def is_large(self) -> bool:
-        """Whether more may be still to come than a queue takes."""
-        return not self.complete and (
-            self._decoder is not None or self._remaining > QUEUE_BYTES_MAX
-        )
+    def coming_bytes(self) -> float:
+        """What the client has yet to send; infinite if it does not say."""
+        return inf if self._decoder is not None and not self.complete else self._remaining
 
     @property
     def drain_is_hopeless(self) -> bool:

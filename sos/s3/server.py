@@ -28,7 +28,7 @@ _SWEPT_MAX: Final = 100  # at a time: thousands that came together also end toge
 _SWEPT_PAUSE_S: Final = 0.02
 # Of the descriptors one in two: the others are for blobs and links to nodes.
 _CLIENTS_SHARE: Final = 2
-_CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48
+_CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
@@ -94,8 +94,13 @@ class HttpServer:
     """Accepts connections and hands their requests to ``handler`` until it is closed."""
 
     def __init__(
-        self, handler: RequestHandler, *, is_memory_short: Callable[[], bool] = lambda: False
+        self,
+        handler: RequestHandler,
+        *,
+        is_memory_short: Callable[[], bool] = lambda: False,
+        on_refused: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
@@ -174,15 +179,18 @@ class HttpServer:
     def _make_connection(self) -> asyncio.Protocol:
         count = len(self._connections) + self._handshakes[_Client]
         loop = asyncio.get_running_loop()
-        if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
-            if count >= _CLIENTS_MIN and self._is_memory_short():
-                return _Refusal(self._refused)
-            return _Client(self._handler, loop, self._remember, self._forget)
         now = loop.time()
-        if now - self._crowded_logged_s >= _LOG_S:
+        if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
+            if not self._are_too_costly(count):
+                return _Client(self._handler, loop, self._remember, self._forget)
+        elif now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=count, descriptors_max=descriptors_max())
+        self._on_refused()
         return _Refusal(self._refused)
+
+    def _are_too_costly(self, connections: int) -> bool:
+        return connections >= _CLIENTS_MIN and self._is_memory_short()
 
     def _remember(self, connection: Connection) -> None:
         self._connections.add(connection)
@@ -203,5 +211,10 @@ class HttpServer:
         ]
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
-        pause_s = _SWEEP_S if len(late) <= _SWEPT_MAX else _SWEPT_PAUSE_S
+        # TLS keeps the buffers of the largest body that came; a client whose pool lost a connection makes another one.
+        is_short = self._are_too_costly(len(self._connections))
+        resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
+        for connection in resting[:_SWEPT_MAX]:
+            connection.abort()
+        pause_s = _SWEEP_S if max(len(late), len(resting)) <= _SWEPT_MAX else _SWEPT_PAUSE_S
         self._sweep_handle = loop.call_later(pause_s, self._sweep)

@@ -35,6 +35,7 @@ from sos.verify.findings import FINDINGS_MAX, Finding
 from sos.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
+_LOST: Final = "no member is known to have a good copy: `sos scrub` names the objects"
 _STRANGERS_MAX: Final = 20  # named one by one
 
 
@@ -137,17 +138,19 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
     total, done, count = view.counters().blob_bytes, 0, 0
     members = {member.node for member in view.members()}
     for record in _named(view):
-        if members.isdisjoint(record.holders):
-            what = "no member is known to have a good copy: `sos scrub` names the objects"
-            teller.finding("blobs", _below(directory, record.blob), what)
-        if node not in record.holders:
+        is_lost = members.isdisjoint(record.holders)
+        if node not in record.holders and not is_lost:
             continue
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         checked = check_replica(disk, blobs, expected)
         if checked.state is State.UNREADABLE:
             raise Unreadable(checked.why)
         if checked.state is not State.SOUND:
-            teller.finding("blobs", _below(directory, record.blob), checked.why)
+            teller.finding(
+                "blobs", _below(directory, record.blob), _LOST if is_lost else checked.why
+            )
+        if is_lost:  # a file that somebody put back is told of below
+            continue
         done += file_bytes(record.size_bytes)
         count += 1
         teller.progress("blobs", min(done, total), total, "bytes")

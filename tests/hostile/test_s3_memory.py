@@ -120,6 +120,20 @@ def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
         assert _held_bytes(small) < 120 * MIB
 
     until(lambda: put(small, "k", bytes(MIB)) == 200, "clients are served again", 20.0)
+    assert 'operation="None",process="gateway-0",status="503"' in small.admin("/metrics")[1]
+
+
+def test_a_connection_that_rests_keeps_nothing_of_a_refused_body(small: TestNode) -> None:
+    """Without a key, 1,800 of them shut everybody else out."""
+    upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 60000\r\n\r\n" + bytes(60_000)
+    before = _held_bytes(small)
+    with ExitStack() as stack:
+        for _ in range(700):
+            client = stack.enter_context(_connect(small))
+            client.sendall(upload)
+            assert client.recv(100).startswith(b"HTTP/1.1 40")
+
+        assert _held_bytes(small) - before < _GROWN_BYTES_MAX
 
 
 def _is_crowded(node: TestNode) -> bool:
@@ -150,13 +164,14 @@ def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> 
             )  # fmt: skip
             return client.recv(100).split()[1]
 
-        def statuses() -> list[bytes]:
+        def statuses(size_bytes: int = MIB) -> list[bytes]:
             with ExitStack() as stack:
-                return [begin(stack, f"/{BUCKET}/k", MIB) for _ in range(18)]
+                return [begin(stack, f"/{BUCKET}/k", size) for size in [size_bytes] * 18 + [KIB]]
 
         with ExitStack() as stack:
             assert begin(stack, f"/{BUCKET}", 0) == b"200"
-        expected = [b"100"] * 16 + [b"503"] * 2
+        expected = [b"100"] * 16 + [b"503"] * 2 + [b"100"]
 
         assert statuses() == expected
         until(lambda: statuses() == expected, "who went away has no place any more", 20.0)
+        until(lambda: set(statuses(200 * KIB)) == {b"100"}, "small ones count for less", 20.0)

@@ -22,6 +22,7 @@ from sos.s3.exchange import Exchange
 from sos.s3.intake import Intake
 from sos.s3.operations import BodyPlan
 from sos.s3.request_body import BodyIdle, RequestBody
+from sos.s3.server import HttpServer
 from sos.s3.sigv4 import Payload, PayloadMode
 from sos.s3.wire import WireError, WireHead
 
@@ -131,3 +132,31 @@ def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
             await asyncio.wait_for(lost, 5.0)
 
     uvloop.run(scenario())
+
+
+def test_connections_that_rest_give_way_while_memory_is_short() -> None:
+    """Scenario 45: with TLS each keeps the buffers of its largest body, and a pool of 200 shut newcomers out for minutes."""
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n"
+
+    async def scenario() -> None:
+        handler, is_short = Handler(), False
+        server = HttpServer(handler, is_memory_short=lambda: is_short)
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = listener.getsockname()
+        await server.listen(listener)
+        clients = [await asyncio.open_connection(*address) for _ in range(20)]
+        *resting, (_, busy) = clients
+        busy.write(head + b"ab" + head + b"c")
+        assert await handler.bodies.get() == b"ab"
+
+        is_short = True
+
+        async with asyncio.timeout(20):
+            assert [await reader.read() for reader, _ in resting] == [b""] * 19
+            busy.write(b"d")
+            assert await handler.bodies.get() == b"cd"
+        for _, writer in clients:
+            writer.close()
+        await server.close()
+
+    asyncio.run(scenario())
