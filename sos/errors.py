@@ -69,6 +69,10 @@ class Shortage(Unavailable):
     """A library lacks memory, descriptors or slots: that says nothing of what it was to read."""
 
 
+class ClockOff(Unavailable):
+    """The clock of this node differs from the others', and the change would be dated or judged by it."""
+
+
 class NotYet(Unavailable):
     """Some node of the cluster runs a release that does not know this operation: nothing was proposed."""
 

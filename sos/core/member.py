@@ -25,7 +25,7 @@ from sos.core.compaction import Compaction
 from sos.core.contacts import Contacts
 from sos.core.disk_watch import DiskWatch
 from sos.core.driver import MemberDriver
-from sos.core.expiry import Expiry, time_of_majority
+from sos.core.expiry import Expiry, is_clock_off, time_of_majority
 from sos.core.gossip import REPORT_S, Backlog, Peers
 from sos.core.holders import HolderReports
 from sos.core.inbox import Inbox
@@ -106,6 +106,7 @@ class Member:
         self.stop = stop
         self._only_member = only_member
         self._is_new = is_new
+        self._is_clock_off = False
         self._became_member: Callable[[], None] | None = became_member
         self._loop = asyncio.get_running_loop()
         listed = store.members()
@@ -514,9 +515,16 @@ class Member:
 
     def _majority_ms(self) -> int | None:
         """A time that the clocks of a majority have passed."""
-        members = self.raft.members
-        clocks = [self.peers.clock_ms(NodeId(row.node)) for row in members.members]
-        return time_of_majority([ms for ms in clocks if ms is not None], members.majority)
+        return time_of_majority(self._clocks_ms(), self.raft.members.majority)
+
+    def _clocks_ms(self) -> list[int]:
+        """Of the members that told theirs a moment ago, this one among them."""
+        clocks = (self.peers.clock_ms(NodeId(row.node)) for row in self.raft.members.members)
+        return [ms for ms in clocks if ms is not None]
+
+    def compare_clocks(self, own_ms: int) -> None:
+        """The gateways learn it with the next state."""
+        self._is_clock_off = is_clock_off(own_ms, self._clocks_ms(), self.raft.members.majority)
 
     def lowest_level(self) -> int:
         """What every member applies; the leader proposes nothing above it."""
@@ -572,6 +580,7 @@ class Member:
             others=self.contacts.others(self.driver.learners),
             is_removed=self._is_ending,
             is_disk_full=self.disk.is_full,
+            is_clock_off=self._is_clock_off,
         )
         if state != self._pushed:
             self._pushed = state

@@ -79,6 +79,7 @@ class Rounds:
         node.peers.take_report(node.node, report, commit_index=node.raft.commit_index)
         node.peers.take_disk(node.node, disk)
         node.peers.take_clock(node.node, wall_ms)
+        node.compare_clocks(wall_ms)
         node.proposer.is_held_up = self._is_held_up_by_full_disks()
         node.contacts.announce()
         node.follow_list()

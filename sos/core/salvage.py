@@ -45,6 +45,8 @@ from sos.suspicion import CRASH_CODES
 from sos.values import value
 
 _DAMAGED_NAME: Final = "catalog.mdb"
+# The sequence of a holder report has 31 bits for a boot number, and later starts count on: the seconds of 2038 are too many.
+_BOOT_MAX: Final = (1 << 31) - (1 << 24)
 
 
 class Use(Enum):
@@ -98,7 +100,7 @@ def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
     if not own:
         raise StartRefused(f"{path} is that of no member: it has nothing that counts")
     formation = Formed(cluster_id=record.cluster_id, record=encode_formation(record))
-    boot = clock.wall_ms() // 1000  # above any that the others saw
+    boot = min(clock.wall_ms() // 1000, _BOOT_MAX)  # above any that the others saw
     identity = replace(
         identity, name=own[0].name, boot=boot, epoch=listed.epoch, formation=formation
     )

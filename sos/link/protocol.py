@@ -109,6 +109,7 @@ class NodeState:
     is_removed: bool = False  # the node was removed from the cluster, and ends
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
+    is_clock_off: bool = False  # another member's differs from it, and no majority agrees with it
 
 
 @value()
@@ -235,6 +236,7 @@ def encode_state(state: NodeState) -> bytes:
         state.is_removed,
         state.is_disk_full,
         state.takes_rows,
+        state.is_clock_off,
     )
 
 
@@ -242,7 +244,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
     """The state in the fields after the kind. Raises: ProtocolError."""
     try:
         node, cluster, formed, generation, applied, leader, leads, *rest = fields
-        members, quorum, low, others, removed, full, takes_rows = rest
+        members, quorum, low, others, removed, full, takes_rows, is_clock_off = rest
         return NodeState(
             node=NodeId(node),
             cluster_id=cluster,
@@ -258,9 +260,10 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             is_removed=removed,
             is_disk_full=full,
             takes_rows=takes_rows,
+            is_clock_off=is_clock_off,
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("a state frame has fourteen fields") from error
+        raise ProtocolError("a state frame has fifteen fields") from error
 
 
 def _member_fields(member: MemberState) -> list[object]:

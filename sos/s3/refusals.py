@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import assert_never
 
 from sos.catalog.answers import Rejection
-from sos.errors import NodeFull, NoMajority, NotYet, QueueFull, StorageFull, Unavailable
+from sos.errors import ClockOff, NodeFull, NoMajority, NotYet, QueueFull, StorageFull, Unavailable
 from sos.limits import MULTIPART_BYTES_MAX
 from sos.s3.errors import (
     AccessDenied,
@@ -51,6 +51,11 @@ def unavailable_error(error: Unavailable) -> S3Error:
         case NodeFull():
             return SlowDown(
                 message="The disk of this node is full, so it cannot tell what is newest. Please ask another node."
+            )
+        case ClockOff():
+            return SlowDown(
+                message="The clock of this node differs from that of others, and this bucket has lifecycle rules or locks."
+                " Nothing was changed. Please ask another node, or set the clock."
             )
         case NotYet():
             return FeatureNotImplemented(

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from sos.catalog.environment import LmdbError
 from sos.catalog.model import Stored
 from sos.catalog.reader import ViewBehind
+from sos.catalog.rules.current import has_lock, lifecycle
 from sos.catalog.views import View
-from sos.errors import BadRow, Corruption, NotAllowed, Unavailable
+from sos.errors import BadRow, ClockOff, Corruption, NotAllowed, Unavailable
 from sos.failpoints import hit
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.service.lookups import Lookups
@@ -172,6 +174,10 @@ class CatalogAccess:
 
     async def _propose_admitted(self, admission: Admission, command: Command) -> Result:
         """Propose what was admitted; again, if who may do what was changed meanwhile and it still is."""
+        if self.link.state.is_clock_off and await self.read(
+            partial(_goes_by_time, admission.bucket)
+        ):
+            raise ClockOff("the clock of this node differs from that of others")
         if not admission.is_judged and (admission.needs_judge or admission.bucket in self._guarded):
             await self.check(_nothing)
         result = await self._watched("write", self.link.propose(admission.stamped(command)))
@@ -322,6 +328,12 @@ class CatalogAccess:
         """Tell the core; what to raise instead."""
         self.link.report_damage(str(error))
         return Unavailable("the catalog of this node is damaged")
+
+
+def _goes_by_time(name: str, view: View) -> bool:
+    """Whether a wrong date could cost a version in this bucket (decision 107)."""
+    bucket = view.bucket(name)
+    return bucket is not None and (has_lock(bucket) or bool(lifecycle(view, bucket)))
 
 
 def _nothing(_: View) -> None:

@@ -110,7 +110,7 @@ def _expire_by_a_majority(
     cluster: Cluster, clocked: list[ClockedNode], leading: ClockedNode
 ) -> None:
     """Lifecycle rules let nothing go for good because one clock, be it the leader's, is a month ahead."""
-    old, past = clocked[0], "1970-01-02T00:00:00Z"
+    old, past = next(one for one in clocked if one is not leading), "1970-01-02T00:00:00Z"
     rules = "".join(
         f"<Rule><Filter><Prefix>{prefix}</Prefix></Filter><Status>Enabled</Status>"
         f"<Expiration>{when}</Expiration></Rule>"
@@ -133,6 +133,42 @@ def _expire_by_a_majority(
     assert old.request("HEAD", "key").status == 200
     next(one for one in clocked if one is not leading).shift(30 * 24 * HOUR_S)
     cluster.wait(lambda: all(is_gone(one, "key") for one in clocked), "it went")
+
+
+def test_a_node_with_a_wrong_clock_changes_nothing_where_time_counts(tmp_path: Path) -> None:
+    """P1, decision 107: what it dated a month back expired at once, with the version before it, and was locked for no time."""
+    settings = {
+        "lifecycle": b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>"
+        b"<Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>",
+        "versioning": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+        "object-lock": b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+    }
+    with Cluster(tmp_path) as cluster:
+        good, _, late = _clocked(cluster, tmp_path)
+        cluster.start()
+        cluster.wait_in_sync()
+
+        def configure(name: str) -> None:
+            assert good.request("PUT", body=settings[name], query=((name, ""),)).status == 200
+
+        def late_put() -> int:
+            return late.request("PUT", "key", b"late").status
+
+        assert good.request("PUT").status == 200
+        configure("lifecycle")
+        late.shift(-30 * 24 * HOUR_S)
+
+        cluster.wait(lambda: late_put() == 503, "it has noticed")
+        assert b"clock" in late.request("DELETE", "key").body
+        assert good.request("PUT", "key", b"good").status == 200
+        assert late.request("GET", "key").body == b"good"
+        assert good.request("DELETE", query=(("lifecycle", ""),)).status == 204
+        configure("versioning")
+        assert late_put() == 200
+        configure("object-lock")
+        assert late_put() == 503
+        late.shift(0.0)
+        cluster.wait(lambda: late_put() == 200, "it is over by itself")
 
 
 def _write_and_read_everywhere(clocked: list[ClockedNode], jumped: ClockedNode, index: int) -> int:

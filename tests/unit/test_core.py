@@ -17,6 +17,7 @@ from sos.catalog.commands import Command, DeleteEntry, DeleteObjects, ReportHold
 from sos.catalog.model import AccessKeyId, BlobId, NodeId
 from sos.clock import ManualClock
 from sos.core.catchup import CatchUp, MemberView
+from sos.core.expiry import is_clock_off
 from sos.core.floor import FloorSamples
 from sos.core.gossip import REPORT_S, Backlog, Peers, check_digests, check_leader, who_differs
 from sos.core.holders import HolderReports
@@ -712,3 +713,14 @@ def test_who_applied_more_than_the_leader_has_keeps_it_and_ends() -> None:
     check_leader(log_end=12, applied_index=12)
     with pytest.raises(MajorityForgot, match="keep this directory"):
         check_leader(log_end=12, applied_index=13)
+
+
+@pytest.mark.parametrize(
+    ("hours", "is_off"),
+    [((0,), False), ((0, 0, 9), False), ((0, 9, 9), True), ((0, -9), True), ((0, 9, -9), True)],
+)
+def test_a_clock_is_off_if_another_differs_and_no_majority_agrees(
+    hours: tuple[int, ...], is_off: bool
+) -> None:
+    """Decision 107: of three members; the first clock is the own one."""
+    assert is_clock_off(0, [one * 3_600_000 for one in hours], 2) is is_off
