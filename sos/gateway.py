@@ -532,7 +532,7 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         reader=gateway.blob_reader,
         ids=ids,
     )
-    copier = Copier(new_hasher, executor)
+    copier = Copier(new_hasher, executor, _memory(gateway.config).uploads)
     objects = ObjectService(
         gateway.access,
         bodies=bodies,

@@ -6,9 +6,9 @@ Works in whole blocks: each was verified, at the source and again here, before a
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from typing import Final, Self
 
 from sos.blob.bad_copies import BadCopies
@@ -25,12 +25,15 @@ from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc32
 from sos.errors import Corruption, Unavailable
 from sos.failpoints import hit
-from sos.limits import BLOCK_BYTES, PEER_DEAD_S
+from sos.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
 
 _Blocks = AsyncGenerator[memoryview, None]
 # Streams that wait for their first block from this node's disk. There are as many threads for it; each further stream
 # would only hold a block while thousands of others have their turn on the loop.
 _OPENING_MAX: Final = 8
+_SMALL_BYTES: Final = (
+    128 * KIB
+)  # such a blob costs its holder little memory, but a turn would cost a round trip
 # Well above what a peer is given for its answer: where all disks are merely busy, asking others would only have them taken for down.
 _STALLED_S: Final = 2.5 * PEER_DEAD_S
 
@@ -108,6 +111,10 @@ class BlobReader:
         self._on_lost = on_lost
         self._bad_copies = BadCopies(files, on_lost)
         self._opening = asyncio.Semaphore(_OPENING_MAX)
+        # The same of each holder, which keeps some MiB for every answer that is on its way.
+        self._asking: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(_OPENING_MAX)
+        )
 
     async def open(
         self,
@@ -312,7 +319,7 @@ class BlobReader:
         also_bad: bool = False,
     ) -> _Blocks:
         if source is not None:
-            ask = self._in_strides if wanted.is_copy else self._from_peer
+            ask = self._in_strides if wanted.is_copy else self._in_turn
             blocks = ask(source, wanted, index, stop, also_bad=also_bad)
         elif also_bad:
             blocks = self._from_any_file(wanted, index, stop)
@@ -354,6 +361,24 @@ class BlobReader:
         async with file, aclosing(file.read_blocks(index, stop)) as blocks:
             async for block in blocks:
                 yield block
+
+    async def _in_turn(
+        self, peer: PeerAddress, wanted: _Wanted, index: int, stop: int, *, also_bad: bool
+    ) -> _Blocks:
+        """As ``_from_peer``, but few at a time wait for the first block of a blob that is not small."""
+        blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
+        async with aclosing(blocks):
+            was_suspect = self._peers.is_suspect(peer.node)
+            async with (
+                self._asking[peer.node] if wanted.size_bytes > _SMALL_BYTES else nullcontext()
+            ):
+                # Else each of those who waited would have its own time-out, one after the other.
+                if self._peers.is_suspect(peer.node) and not was_suspect:
+                    raise Unavailable(f"{peer.node} stopped answering")
+                block = await anext(blocks, None)
+            while block is not None:
+                yield block
+                block = await anext(blocks, None)
 
     async def _in_strides(
         self, peer: PeerAddress, wanted: _Wanted, index: int, stop: int, *, also_bad: bool

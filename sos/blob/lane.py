@@ -109,6 +109,8 @@ class Lane:
                 self.stored = await target.commit()
                 self.stored_at = self._clock.monotonic()
         except (Unavailable, DiskFull, Corruption, FatalStop) as error:
+            # Its traceback has this frame, and those of the write: a cycle, with a piece in it.
+            error.__traceback__ = None
             self.error = self.error or error
         except BaseException as error:
             # Cancelled, or a bug: whoever waits for this lane must not wait for ever.

@@ -200,6 +200,8 @@ class BlobFile:
             yield await ahead
         finally:
             ahead.cancel()
+            # Its error has this frame in its traceback: a cycle, in which the blocks would stay.
+            del ahead
 
     async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
         """Verified bytes of ``[start, stop)``; only the blocks that it touches are read. Raises: Corruption."""

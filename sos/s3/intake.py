@@ -12,10 +12,12 @@ from concurrent.futures import Executor
 from contextlib import contextmanager
 from typing import Final
 
+from sos.errors import QueueFull
 from sos.limits import BLOCK_BYTES, KIB, MIB
 
 _QUEUED_BYTES: Final = 32 * MIB  # received, and waiting for a turn, of all uploads
 _QUEUED_BYTES_MIN: Final = 128 * KIB  # of one; a look at the socket brings up to twice as much
+_DOCUMENT_COPIES: Final = 8  # as text, values, command and frames, in gateway and core
 _TURNS: Final = 16  # each holds up to two blocks
 
 
@@ -28,6 +30,8 @@ class Intake:
         self.turns = asyncio.Semaphore(max(1, min(_TURNS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
+        self._documents_bytes = 0
+        self._documents_bytes_max = budget_bytes // _DOCUMENT_COPIES
 
     @contextmanager
     def upload(self) -> Iterator[None]:
@@ -37,6 +41,17 @@ class Intake:
             yield
         finally:
             self._uploads -= 1
+
+    @contextmanager
+    def document(self, size_bytes: int) -> Iterator[None]:
+        """For as long as a command waits that is as large as its document; one alone always may. Raises: QueueFull."""
+        if self._documents_bytes and self._documents_bytes + size_bytes > self._documents_bytes_max:
+            raise QueueFull("no memory is left for another document")
+        self._documents_bytes += size_bytes
+        try:
+            yield
+        finally:
+            self._documents_bytes -= size_bytes
 
     @property
     def queue_bytes(self) -> int:

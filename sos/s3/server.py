@@ -190,7 +190,8 @@ class HttpServer:
         return _Refusal(self._refused)
 
     def _are_too_costly(self, connections: int) -> bool:
-        return connections >= _CLIENTS_MIN and self._is_memory_short()
+        # Asked also of few: the question collects garbage, if need be.
+        return self._is_memory_short() and connections >= _CLIENTS_MIN
 
     def _remember(self, connection: Connection) -> None:
         self._connections.add(connection)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from typing import TYPE_CHECKING, Protocol
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.catalog.model import Checksum
+from sos.errors import QueueFull
+from sos.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB
 from sos.service.requests import UploadDigests
 
 if TYPE_CHECKING:
@@ -14,6 +17,9 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
     from sos.catalog.model import ChecksumAlgorithm
+
+# What a copy holds before its upload counts it: a block, the next one, and copies of two.
+_COPY_BYTES: Final = 4 * BLOCK_BYTES
 
 
 class RunningHash(Protocol):
@@ -28,10 +34,28 @@ class Copier:
     """Makes bodies of bytes that are read here."""
 
     def __init__(
-        self, new_hash: Callable[[ChecksumAlgorithm], RunningHash], executor: Executor
+        self,
+        new_hash: Callable[[ChecksumAlgorithm], RunningHash],
+        executor: Executor,
+        budget_bytes: int = GIB,
     ) -> None:
+        """``budget_bytes``: for uploads in all; copies take up to half of it."""
+        self._turns = asyncio.Semaphore(max(1, budget_bytes // 2 // _COPY_BYTES))
         self._new_hash = new_hash
         self._executor = executor
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """For as long as a copy reads its source. Raises: QueueFull."""
+        try:
+            async with asyncio.timeout(BODY_IDLE_S_MAX):
+                await self._turns.acquire()
+        except TimeoutError as error:
+            raise QueueFull("no memory is left for another copy") from error
+        try:
+            yield
+        finally:
+            self._turns.release()
 
     def body(
         self, chunks: AsyncIterator[memoryview], size_bytes: int, algorithm: ChecksumAlgorithm

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -16,7 +17,18 @@ from sos.supervisor import raise_descriptor_limit
 from tests.chaos.rest import usage
 from tests.compat.tls import make_certificate
 from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import BUCKET, ROOT, make_bucket, put, request, until
+from tests.integration.stores import (
+    BUCKET,
+    ROOT,
+    blob_file,
+    blob_of,
+    get,
+    make_bucket,
+    put,
+    put_ok,
+    request,
+    until,
+)
 from tests.load.client import signed_head
 
 _GROWN_BYTES_MAX: Final = 24 * MIB
@@ -134,6 +146,41 @@ def test_a_connection_that_rests_keeps_nothing_of_a_refused_body(small: TestNode
             assert client.recv(100).startswith(b"HTTP/1.1 40")
 
         assert _held_bytes(small) - before < _GROWN_BYTES_MAX
+
+
+def test_reads_of_a_damaged_object_leave_nothing_behind(small: TestNode) -> None:
+    """Scenario 49: each kept 4 MiB in a cycle, and clients ask again after a 500: the 47th had the gateway killed."""
+    put_ok(small, "k", bytes(6 * MIB))
+    with blob_file(small, blob_of(small, "k")).open("r+b") as file:
+        file.seek(3 * MIB)
+        file.write(b"x")
+    before, peak = _held_bytes(small), 0
+
+    for _ in range(15):
+        assert len(get(small, "k").body) < 6 * MIB  # the first is cut off, the others get 500
+        peak = max(peak, _held_bytes(small))
+
+    assert peak - before < _GROWN_BYTES_MAX
+
+
+def test_copies_take_turns(small: TestNode) -> None:
+    """Scenario 45: each holds 4 MiB that nobody counted, and 50 at a time had the gateway killed."""
+    put_ok(small, "k", bytes(8 * MIB))
+    headers = (("x-amz-copy-source", f"/{BUCKET}/k"), ("x-amz-checksum-algorithm", "SHA256"))
+
+    with ThreadPoolExecutor(40) as pool:
+        replies = pool.map(
+            lambda n: request(small, "PUT", f"/{BUCKET}/{n}", headers=headers), range(40)
+        )
+        assert {reply.status for reply in replies} == {200}
+
+    assert _peak_bytes(small) < 100 * MIB
+
+
+def _peak_bytes(node: TestNode) -> int:
+    """The most that its gateway ever had in memory, files included."""
+    status = Path(f"/proc/{node.children()['gateway-0']}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * KIB
 
 
 def _is_crowded(node: TestNode) -> bool:

@@ -25,6 +25,7 @@ from sos.blob.peer_errors import PeerRefused, PeerUnreachable
 from sos.blob.room import UploadRoom
 from sos.blob.sink import StoredBlob
 from sos.blob.upload import Upload
+from sos.catalog.model import NodeId
 from sos.clock import ManualClock
 from sos.limits import GIB, MIB
 from sos.service.copied import one_piece
@@ -259,6 +260,24 @@ def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_
                 await asyncio.wait_for(put(2), 10)
         await first
         await put(2)
+
+    run(tmp_path, 2, test)
+
+
+def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(tmp_path: Path) -> None:
+    """Scenario 45: a holder keeps blocks for each answer, and 300 at a time through a returning node had its gateway killed."""
+
+    async def test(made: list[Node]) -> None:
+        reader, holder = made
+        data = body(300_000)
+        stored = await holder.put(blob(0), data)
+        connected: list[NodeId] = []  # each answer under way has a connection of its own
+        holder.server._admit = connected.append
+
+        read = await asyncio.gather(*(reader.read(stored, [holder]) for _ in range(60)))
+
+        assert read == [data] * 60
+        assert len(connected) < 30
 
     run(tmp_path, 2, test)
 

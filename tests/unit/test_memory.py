@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import Executor
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from sos.clock import ManualClock
 from sos.errors import QueueFull
 from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.memory_sizes import gateways_for, memory_bytes, sizes_for
+from sos.s3.intake import Intake
 
 
 def test_a_small_machine_gets_less_of_everything() -> None:
@@ -128,3 +130,16 @@ def test_slow_clients_cost_little() -> None:
 
     for upload in uploads:
         upload.__exit__(None, None, None)
+
+
+def test_large_deletes_that_wait_share_a_budget() -> None:
+    """Scenario 45: without a quorum, 40 of 1 MB each had the leader's gateway killed again and again."""
+    intake = Intake(Executor(), 64 * MIB)
+
+    with intake.document(7 * MIB):
+        with intake.document(MIB):
+            pass
+        with pytest.raises(QueueFull), intake.document(MIB + 1):
+            pass
+    with intake.document(9 * MIB):
+        pass

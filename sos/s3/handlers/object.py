@@ -50,6 +50,7 @@ if TYPE_CHECKING:
         VersionOperation,
     )
     from sos.s3.tagging import Tags
+    from sos.s3.xml import DeleteRequest
     from sos.service.objects import ObjectService
     from sos.service.requests import Found
 
@@ -180,7 +181,14 @@ class ObjectHandlers:
         refusal = await self._objects.check_bucket(exchange.access_key, bucket)
         if refusal is not None:
             raise rejected(refusal, exchange, bucket)
-        request = parse_delete(await read_document(exchange, operation.body))
+        document = await read_document(exchange, operation.body)
+        with self._intake.document(len(document)):
+            return await self._delete_all(exchange, operation, parse_delete(document))
+
+    async def _delete_all(
+        self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
+    ) -> Response:
+        bucket = operation.bucket
         admission = current_admission()
         if any(admission.admitted(entry) is None for entry in request.entries):
             await self._owners.find(exchange, bucket)  # this node's own view may refuse nothing
