@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import aclosing, nullcontext, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, aclosing, asynccontextmanager, nullcontext, suppress
 from typing import Final, Self
 
 from sos.blob.bad_copies import BadCopies
@@ -31,6 +31,7 @@ _Blocks = AsyncGenerator[memoryview, None]
 # Streams that wait for their first block from this node's disk. There are as many threads for it; each further stream
 # would only hold a block while thousands of others have their turn on the loop.
 _OPENING_MAX: Final = 8
+_TURN_S_MAX: Final = 0.25  # at another holder
 _SMALL_BYTES: Final = (
     128 * KIB
 )  # such a blob costs its holder little memory, but a turn would cost a round trip
@@ -44,6 +45,16 @@ def least_busy(
     """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
     first = crc32(blob_id) % max(len(holders), 1)  # equals share the work
     return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
+
+
+@asynccontextmanager
+async def _short_turn(turns: asyncio.Semaphore) -> AsyncIterator[None]:
+    """A turn that ends by itself: else, before a holder that stalls, each would have its time-out after the other."""
+    await turns.acquire()
+    with ExitStack() as held:
+        held.callback(turns.release)
+        held.callback(asyncio.get_running_loop().call_later(_TURN_S_MAX, held.close).cancel)
+        yield
 
 
 class BlobStream:
@@ -368,13 +379,8 @@ class BlobReader:
         """As ``_from_peer``, but few at a time wait for the first block of a blob that is not small."""
         blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
         async with aclosing(blocks):
-            was_suspect = self._peers.is_suspect(peer.node)
-            async with (
-                self._asking[peer.node] if wanted.size_bytes > _SMALL_BYTES else nullcontext()
-            ):
-                # Else each of those who waited would have its own time-out, one after the other.
-                if self._peers.is_suspect(peer.node) and not was_suspect:
-                    raise Unavailable(f"{peer.node} stopped answering")
+            is_small = wanted.size_bytes <= _SMALL_BYTES
+            async with nullcontext() if is_small else _short_turn(self._asking[peer.node]):
                 block = await anext(blocks, None)
             while block is not None:
                 yield block

@@ -23,10 +23,10 @@ def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:
     return latest[majority - 1] if len(latest) >= majority else None
 
 
-def is_clock_off(own_ms: int, clocks_ms: Collection[int], majority: int) -> bool:
-    """Whether one of these clocks is far from ``own_ms``, and no ``majority`` is near it (decision 107)."""
-    near = sum(abs(ms - own_ms) <= CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
-    return near < min(majority, len(clocks_ms))
+def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
+    """Whether half of these clocks, or more, are far from ``own_ms`` (decision 107)."""
+    far = sum(abs(ms - own_ms) > CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
+    return far > 0 and 2 * far >= len(clocks_ms)
 
 
 class Expiry:

@@ -523,8 +523,10 @@ class Member:
         return [ms for ms in clocks if ms is not None]
 
     def compare_clocks(self, own_ms: int) -> None:
-        """The gateways learn it with the next state."""
-        self._is_clock_off = is_clock_off(own_ms, self._clocks_ms(), self.raft.members.majority)
+        """The gateways learn it with the next state. Who hears no majority stays with what it knew: its writes only wait."""
+        clocks_ms = self._clocks_ms()
+        if len(clocks_ms) >= self.raft.members.majority:
+            self._is_clock_off = is_clock_off(own_ms, clocks_ms)
 
     def lowest_level(self) -> int:
         """What every member applies; the leader proposes nothing above it."""

@@ -109,7 +109,7 @@ class NodeState:
     is_removed: bool = False  # the node was removed from the cluster, and ends
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
-    is_clock_off: bool = False  # another member's differs from it, and no majority agrees with it
+    is_clock_off: bool = False  # those of half of the members within reach differ from it
 
 
 @value()

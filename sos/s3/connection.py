@@ -8,8 +8,10 @@ half-close, read a little, close); a kept connection always stands at the start 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import re
 import socket
+from termios import TIOCOUTQ
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from sos.limits import BODY_IDLE_S_MAX, CLIENT_BYTES_S_MIN, HEADERS_S_MAX, KIB
@@ -21,7 +23,7 @@ if TYPE_CHECKING:
 
 KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest longer
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
-_RESTING_S: Final = 2.0  # by then the last answer has mostly left the buffers below this one
+_RESTING_S: Final = 2.0  # a connection that is in use asks again sooner
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
 _PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
 _TLS_AHEAD_BYTES: Final = 64 * KIB  # TLS reads on behind a pause until it has this, or a look more
@@ -274,10 +276,15 @@ class Connection(asyncio.Protocol):
     def is_resting(self, now: float) -> bool:
         """Whether it has been waiting for a request for a while, and has nothing to send."""
         transport, deadline = self._transport, self.deadline
-        if transport is None or deadline is None or self._waiter is None or self._head_started:
+        if transport is None or transport.is_closing() or deadline is None:
             return False
-        is_long = now - (deadline - KEEP_ALIVE_S_MAX) >= _RESTING_S
-        return is_long and not transport.get_write_buffer_size()
+        if self._waiter is None or self._head_started:
+            return False
+        if now - (deadline - KEEP_ALIVE_S_MAX) < _RESTING_S or transport.get_write_buffer_size():
+            return False
+        # TLS does not tell of the buffer below it, which holds bytes only while the kernel's does (tcp(7): SIOCOUTQ).
+        raw = transport.get_extra_info("socket")
+        return raw is not None and not any(fcntl.ioctl(raw.fileno(), TIOCOUTQ, bytes(4)))
 
     @property
     def is_reading_head(self) -> bool:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.catalog.model import Checksum
 from sos.errors import QueueFull
-from sos.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB
+from sos.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, KIB
 from sos.service.requests import UploadDigests
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 # What a copy holds before its upload counts it: a block, the next one, and copies of two.
 _COPY_BYTES: Final = 4 * BLOCK_BYTES
+_SMALL_BYTES: Final = 128 * KIB
 
 
 class RunningHash(Protocol):
@@ -45,8 +46,11 @@ class Copier:
         self._executor = executor
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        """For as long as a copy reads its source. Raises: QueueFull."""
+    async def turn(self, size_bytes: int) -> AsyncIterator[None]:
+        """For as long as a copy reads its source; a small one does not wait behind gigabytes. Raises: QueueFull."""
+        if size_bytes <= _SMALL_BYTES:
+            yield
+            return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
                 await self._turns.acquire()

@@ -175,7 +175,10 @@ class UploadService:
             return found
         algorithm = upload.algorithm or whole_algorithm(upload)
         assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
-        async with self._copier.turn(), aclosing(self._objects.read(found, start, stop)) as chunks:
+        async with (
+            self._copier.turn(stop - start),
+            aclosing(self._objects.read(found, start, stop)) as chunks,
+        ):
             body = self._copier.body(chunks, stop - start, algorithm)
             result = await self.put_part(
                 request.target,

@@ -285,7 +285,10 @@ class ObjectService(ObjectReader):
         record = found.record
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE
-        async with self._copier.turn(), aclosing(self.read(found, 0, record.size_bytes)) as chunks:
+        async with (
+            self._copier.turn(record.size_bytes),
+            aclosing(self.read(found, 0, record.size_bytes)) as chunks,
+        ):
             body = self._copier.body(
                 chunks, record.size_bytes, request.algorithm or record.checksum.algorithm
             )

@@ -36,6 +36,7 @@ from sos.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
 _LOST: Final = "no member is known to have a good copy: `sos scrub` names the objects"
+_FOUND_AGAIN: Final = "sound, and perhaps the only copy: keep it; it counts once this node runs"
 _STRANGERS_MAX: Final = 20  # named one by one
 
 
@@ -145,22 +146,23 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
         checked = check_replica(disk, blobs, expected)
         if checked.state is State.UNREADABLE:
             raise Unreadable(checked.why)
+        where = _below(directory, record.blob)
         if checked.state is not State.SOUND:
-            teller.finding(
-                "blobs", _below(directory, record.blob), _LOST if is_lost else checked.why
-            )
-        if is_lost:  # a file that somebody put back is told of below
+            teller.finding("blobs", where, _LOST if is_lost else checked.why)
+        elif is_lost:
+            teller.finding("blobs", where, _FOUND_AGAIN, is_damage=False)
+        if is_lost:
             continue
         done += file_bytes(record.size_bytes)
         count += 1
         teller.progress("blobs", min(done, total), total, "bytes")
     teller.facts(replicas=count)
 
-    def is_counted(blob: BlobId) -> bool:
+    def was_read(blob: BlobId) -> bool:
         row = view.blob(blob)
-        return row is not None and node in row.holders
+        return row is not None and (node in row.holders or members.isdisjoint(row.holders))
 
-    strangers = [blob for blob in _files(directory, teller) if not is_counted(blob)]
+    strangers = [blob for blob in _files(directory, teller) if not was_read(blob)]
     for blob in strangers[:_STRANGERS_MAX]:
         what = "not counted here by the catalog: an upload that never ended, a copy on its way, or forgotten"
         teller.finding("blobs", _below(directory, blob), what, is_damage=False)

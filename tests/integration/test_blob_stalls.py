@@ -25,7 +25,7 @@ from sos.blob.peer_errors import PeerRefused, PeerUnreachable
 from sos.blob.room import UploadRoom
 from sos.blob.sink import StoredBlob
 from sos.blob.upload import Upload
-from sos.catalog.model import NodeId
+from sos.catalog.model import BlobId, NodeId
 from sos.clock import ManualClock
 from sos.limits import GIB, MIB
 from sos.service.copied import one_piece
@@ -264,8 +264,11 @@ def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_
     run(tmp_path, 2, test)
 
 
-def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(tmp_path: Path) -> None:
+def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Scenario 45: a holder keeps blocks for each answer, and 300 at a time through a returning node had its gateway killed."""
+    monkeypatch.setattr(fetch, "_TURN_S_MAX", 60.0)
 
     async def test(made: list[Node]) -> None:
         reader, holder = made
@@ -278,6 +281,33 @@ def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(tmp_path: 
 
         assert read == [data] * 60
         assert len(connected) < 30
+
+    run(tmp_path, 2, test)
+
+
+def test_reads_that_a_holder_leaves_waiting_hold_up_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They kept their turns until their time-outs, eight after eight."""
+
+    async def test(made: list[Node]) -> None:
+        reader, holder = made
+        stuck, sound = [await holder.put(blob(n), body(300_000)) for n in range(2)]
+        send, goes_on = holder.server._send_blob, asyncio.Event()
+
+        async def stalling(exchange: PeerExchange, blob_id: BlobId) -> None:
+            if blob_id == stuck.blob_id:
+                await goes_on.wait()
+            await send(exchange, blob_id)
+
+        monkeypatch.setattr(holder.server, "_send_blob", stalling)
+        waiting = [asyncio.ensure_future(reader.read(stuck, [holder])) for _ in range(8)]
+        await asyncio.sleep(0)
+
+        assert await reader.read(sound, [holder]) == body(300_000)
+
+        goes_on.set()
+        assert await asyncio.gather(*waiting) == [body(300_000)] * 8
 
     run(tmp_path, 2, test)
 

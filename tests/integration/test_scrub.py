@@ -233,7 +233,9 @@ def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path)
         source = (("x-amz-copy-source", f"/{BUCKET}/a"),)
         copied = request(node, "PUT", f"/{BUCKET}/b", headers=source)
         of_a, of_b = (reply.headers["x-amz-version-id"] for reply in (first, copied))
-        _flip(blob_file(node, blob_of(node, "a")))
+        file = blob_file(node, blob_of(node, "a"))
+        sound = file.read_bytes()
+        _flip(file)
         put_ok(node, "a", b"sound")
         names = [f"{BUCKET}/a (only its version {of_a})", f"{BUCKET}/b (only its version {of_b})"]
 
@@ -246,3 +248,6 @@ def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path)
         verified = run_sos("verify", str(node.data))
         assert verified.returncode == 1
         assert "no member is known to have a good copy" in verified.stdout
+        file.write_bytes(sound)
+        verified = run_sos("verify", str(node.data))
+        assert (verified.returncode, "keep it" in verified.stdout) == (0, True)

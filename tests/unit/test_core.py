@@ -719,8 +719,6 @@ def test_who_applied_more_than_the_leader_has_keeps_it_and_ends() -> None:
     ("hours", "is_off"),
     [((0,), False), ((0, 0, 9), False), ((0, 9, 9), True), ((0, -9), True), ((0, 9, -9), True)],
 )
-def test_a_clock_is_off_if_another_differs_and_no_majority_agrees(
-    hours: tuple[int, ...], is_off: bool
-) -> None:
-    """Decision 107: of three members; the first clock is the own one."""
-    assert is_clock_off(0, [one * 3_600_000 for one in hours], 2) is is_off
+def test_a_clock_is_off_if_half_of_all_differ(hours: tuple[int, ...], is_off: bool) -> None:
+    """Decision 107: of the members within reach; the first clock is the own one."""
+    assert is_clock_off(0, [one * 3_600_000 for one in hours]) is is_off

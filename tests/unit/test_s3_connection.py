@@ -134,8 +134,11 @@ def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
     uvloop.run(scenario())
 
 
-def test_connections_that_rest_give_way_while_memory_is_short() -> None:
+def test_connections_that_rest_give_way_while_memory_is_short(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Scenario 45: with TLS each keeps the buffers of its largest body, and a pool of 200 shut newcomers out for minutes."""
+    monkeypatch.setattr("sos.s3.server._CLIENTS_MIN", 1)
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n"
 
     async def scenario() -> None:
@@ -144,7 +147,7 @@ def test_connections_that_rest_give_way_while_memory_is_short() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
         address = listener.getsockname()
         await server.listen(listener)
-        clients = [await asyncio.open_connection(*address) for _ in range(20)]
+        clients = [await asyncio.open_connection(*address) for _ in range(3)]
         *resting, (_, busy) = clients
         busy.write(head + b"ab" + head + b"c")
         assert await handler.bodies.get() == b"ab"
@@ -152,11 +155,32 @@ def test_connections_that_rest_give_way_while_memory_is_short() -> None:
         is_short = True
 
         async with asyncio.timeout(20):
-            assert [await reader.read() for reader, _ in resting] == [b""] * 19
+            assert [await reader.read() for reader, _ in resting] == [b""] * 2
             busy.write(b"d")
             assert await handler.bodies.get() == b"cd"
         for _, writer in clients:
             writer.close()
         await server.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
+    """With TLS that is all that shows of a download to a slow client, which was cut off."""
+
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        connection = Connection(Handler(), loop, lambda _: None)
+        ours, theirs = socket.socketpair()
+        with theirs:
+            await loop.connect_accepted_socket(lambda: connection, ours)
+            connection.write(b"the end")
+
+            assert not connection.is_resting(loop.time() + 10)
+            assert theirs.recv(100) == b"the end"
+            assert connection.is_resting(loop.time() + 10)
+            connection.abort()
+            assert connection.task is not None
+            await connection.task
 
     asyncio.run(scenario())
