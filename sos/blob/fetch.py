@@ -32,9 +32,8 @@ _Blocks = AsyncGenerator[memoryview, None]
 # would only hold a block while thousands of others have their turn on the loop.
 _OPENING_MAX: Final = 8
 _TURN_S_MAX: Final = 0.25  # at another holder
-_SMALL_BYTES: Final = (
-    128 * KIB
-)  # such a blob costs its holder little memory, but a turn would cost a round trip
+# Such a blob costs its holder little memory, but a turn would cost a round trip.
+_SMALL_BYTES: Final = 128 * KIB
 # Well above what a peer is given for its answer: where all disks are merely busy, asking others would only have them taken for down.
 _STALLED_S: Final = 2.5 * PEER_DEAD_S
 
@@ -122,7 +121,7 @@ class BlobReader:
         self._on_lost = on_lost
         self._bad_copies = BadCopies(files, on_lost)
         self._opening = asyncio.Semaphore(_OPENING_MAX)
-        # The same of each holder, which keeps some MiB for every answer that is on its way.
+        # As many at each other holder, which keeps some MiB for every answer that is on its way.
         self._asking: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(_OPENING_MAX)
         )

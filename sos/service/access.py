@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from sos.catalog.environment import LmdbError
@@ -174,10 +173,8 @@ class CatalogAccess:
 
     async def _propose_admitted(self, admission: Admission, command: Command) -> Result:
         """Propose what was admitted; again, if who may do what was changed meanwhile and it still is."""
-        if self.link.state.is_clock_off and await self.read(
-            partial(_goes_by_time, admission.bucket)
-        ):
-            raise ClockOff("the clock of this node differs from that of others")
+        if self.link.state.is_clock_off:
+            await self._check_goes_without_time(admission.bucket)
         if not admission.is_judged and (admission.needs_judge or admission.bucket in self._guarded):
             await self.check(_nothing)
         result = await self._watched("write", self.link.propose(admission.stamped(command)))
@@ -192,6 +189,16 @@ class CatalogAccess:
                 break
             result = await self.link.propose(admission.stamped(command))
         return result
+
+    async def _check_goes_without_time(self, name: str) -> None:
+        """Raises: ClockOff, if a wrong date could cost a version in this bucket (decision 107); Unavailable, NotAllowed."""
+
+        def goes_by_time(view: View) -> bool:
+            bucket = view.bucket(name)
+            return bucket is not None and (has_lock(bucket) or bool(lifecycle(view, bucket)))
+
+        if await self.read(goes_by_time):
+            raise ClockOff("the clock of this node differs from that of others")
 
     async def check(self, query: Callable[[View], Rejection | None]) -> Rejection | None:
         """Why a write would be refused now; None: go on, apply decides.
@@ -328,12 +335,6 @@ class CatalogAccess:
         """Tell the core; what to raise instead."""
         self.link.report_damage(str(error))
         return Unavailable("the catalog of this node is damaged")
-
-
-def _goes_by_time(name: str, view: View) -> bool:
-    """Whether a wrong date could cost a version in this bucket (decision 107)."""
-    bucket = view.bucket(name)
-    return bucket is not None and (has_lock(bucket) or bool(lifecycle(view, bucket)))
 
 
 def _nothing(_: View) -> None:
