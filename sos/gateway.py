@@ -194,7 +194,8 @@ async def _run(inheritance: Inheritance) -> None:
             opens_new_buckets=config.s3.new_bucket_acl == "open",
             superset=config.s3.superset,
         )
-        memory = FreeMemory(_memory(config).short_at, forget_unneeded)
+        sizes = _memory(config)
+        memory = FreeMemory(sizes.short_at, forget_unneeded)
         stack.callback(memory.close)
         app = S3App(
             settings=settings,
@@ -202,7 +203,7 @@ async def _run(inheritance: Inheritance) -> None:
             metrics=metrics,
             clock=clock,
             shows_index=config.test.enabled,
-            streamed_bytes_max=_memory(config).answers,
+            streamed_bytes_max=sizes.answers,
             is_memory_short=memory.is_short,
             tls_bytes_max=_memory(config).uploads,
         )

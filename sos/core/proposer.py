@@ -112,9 +112,10 @@ class Proposer:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)
             return
+        # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
+        is_recovering = self._raft.is_recovering
         for row in rows[:room]:
-            # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
-            if self._raft.is_recovering and row[2] != _RAISE_FOR_RECOVERY:
+            if is_recovering and row[2] != _RAISE_FOR_RECOVERY:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
                 self._queue.append((row, origin))

@@ -187,13 +187,13 @@ class Rounds:
         survivors = node.raft.list_to_record
         if survivors is None or node.may_hear_more_levels():
             return
-        if node.applied_level() < levels.FIFTH <= node.lowest_level():
-            self._propose(RaiseLevel(level=levels.FIFTH))
-            return
+        if node.applied_level() < levels.FIFTH:
+            if node.lowest_level() >= levels.FIFTH:
+                self._propose(RaiseLevel(level=levels.FIFTH))
+                return
+            log.warning("core.recovered.ids_may_repeat", why="a survivor is of an older release")
         nodes = [member.node for member in survivors.members]
         log.warning("core.recovered", members=nodes, epoch=survivors.epoch)
-        if node.applied_level() < levels.FIFTH:
-            log.warning("core.recovered.ids_may_repeat", why="a survivor is of an older release")
         node.raft.propose(encode_members(survivors), lambda _: None)
 
     def each_second(self) -> None:
