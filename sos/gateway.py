@@ -205,7 +205,7 @@ async def _run(inheritance: Inheritance) -> None:
             shows_index=config.test.enabled,
             streamed_bytes_max=sizes.answers,
             is_memory_short=memory.is_short,
-            tls_bytes_max=_memory(config).uploads,
+            tls_bytes_max=sizes.uploads,
         )
         tls = None
         if config.s3.tls_cert:

@@ -1,8 +1,8 @@
 """Routes of the admin listener, in the core's loop.
 
-`/healthz`, `/readyz`, `/status`, `/metrics` and `GET /scrub` (which names damaged objects) tell no key and need no proof; the
-listener is on loopback unless a person says otherwise. `POST /scrub`, `POST /member`, `/keys` and `/accounts` need the root
-secret key (``proof``).
+`/healthz`, `/readyz`, `/status`, `/metrics` and `GET /scrub` name no key and no object, and need no proof; the listener is on
+loopback unless a person says otherwise. `POST /scrub`, `POST /member`, `/damaged`, `/keys` and `/accounts` need the root secret
+key (``proof``).
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ _NOT_PROVED: Final = "not signed with the root secret key, or its challenge is u
 _OLDER_CLIENT: Final = (
     "this `sos` is of an older release than the node: use the one that the node runs"
 )
+_OBJECTS: Final = "damaged_objects"
 _SEALED_TYPE: Final = "application/octet-stream"
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -141,7 +142,7 @@ class AdminServer:
     async def _route(self, request: Request) -> Response:
         method, path = request.method, request.path
         is_change = method == "POST" and path in ("/member", "/scrub")
-        if is_change or path.startswith(("/keys", "/accounts")):
+        if is_change or path.startswith(("/damaged", "/keys", "/accounts")):
             return await self._proved(request)
         if method not in ("GET", "HEAD"):
             return _json(405, {"error": "only GET"})
@@ -158,7 +159,7 @@ class AdminServer:
             body = await self._handler.scrape()
             return Response(status=200, body=body, content_type=_PROMETHEUS_TYPE)
         if path == "/scrub":
-            return _json(200, {"nodes": self._handler.scrub_states()})
+            return _json(200, {"nodes": [*map(_without_objects, self._handler.scrub_states())]})
         if path == CHALLENGE_PATH:
             return _json(200, {"challenge": self._challenges.new()})
         return _json(404, {"error": "no such route"})
@@ -186,6 +187,9 @@ class AdminServer:
         """Raises: ValueError with one line on what is wrong."""
         if request.path == "/scrub":
             return self._start_scrub()
+        if (request.method, request.path) == ("GET", "/damaged"):
+            rows = self._handler.scrub_states()
+            return _json(200, {row["name"]: row.get(_OBJECTS, []) for row in rows})
         if request.path != "/member":
             return await self._keys((request.method, request.path), document)
         answer = await self._handler.change_members(document)
@@ -235,6 +239,11 @@ _NAME_CHARS_MAX: Final = 64
 _ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _LIMITS_MAX: Final = 100
 _LIMIT_CHARS_MAX: Final = 1024
+
+
+def _without_objects(scrub: dict[str, Any]) -> dict[str, Any]:
+    """Whoever may scrape metrics may not list buckets."""
+    return {field: told for field, told in scrub.items() if field != _OBJECTS}
 
 
 def _shown(row: KeyRow) -> dict[str, Any]:

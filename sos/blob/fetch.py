@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, nullcontext, suppress
+from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final, Self
 
 from sos.blob.bad_copies import BadCopies
@@ -329,7 +329,12 @@ class BlobReader:
         also_bad: bool = False,
     ) -> _Blocks:
         if source is not None:
-            ask = self._in_strides if wanted.is_copy else self._in_turn
+            if wanted.is_copy:
+                ask = self._in_strides
+            elif wanted.size_bytes > _SMALL_BYTES:
+                ask = self._in_turn
+            else:
+                ask = self._from_peer
             blocks = ask(source, wanted, index, stop, also_bad=also_bad)
         elif also_bad:
             blocks = self._from_any_file(wanted, index, stop)
@@ -375,11 +380,10 @@ class BlobReader:
     async def _in_turn(
         self, peer: PeerAddress, wanted: _Wanted, index: int, stop: int, *, also_bad: bool
     ) -> _Blocks:
-        """As ``_from_peer``, but few at a time wait for the first block of a blob that is not small."""
+        """As ``_from_peer``, but few at a time wait for their first block."""
         blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
         async with aclosing(blocks):
-            is_small = wanted.size_bytes <= _SMALL_BYTES
-            async with nullcontext() if is_small else _short_turn(self._asking[peer.node]):
+            async with _short_turn(self._asking[peer.node]):
                 block = await anext(blocks, None)
             while block is not None:
                 yield block

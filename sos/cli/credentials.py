@@ -1,14 +1,16 @@
-"""The root secret key of commands that change something: read from a data directory or the environment, never sent."""
+"""The root secret key of commands that change something, or name objects: read from a data directory or the environment, never sent."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import click
 
 from sos.cli.options import fail
+
+_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -22,9 +24,14 @@ def data_option(function: Function) -> Function:
     )(function)
 
 
+def has_root_secret(data: str | None) -> bool:
+    """Whether the command was given one, or where to read it."""
+    return data is not None or bool(os.environ.get(_VARIABLE))
+
+
 def root_secret(data: str | None) -> str:
     """The root secret key; ends the command where there is none."""
-    secret = os.environ.get("SOS_ROOT_SECRET_KEY")
+    secret = os.environ.get(_VARIABLE)
     if data is not None:
         path = os.path.join(data, "root-keys")
         try:
@@ -34,7 +41,7 @@ def root_secret(data: str | None) -> str:
             fail(f"{path}: cannot be read: {error.strerror}")
         except UnicodeDecodeError:
             rows = {}
-        secret = rows.get("SOS_ROOT_SECRET_KEY")
+        secret = rows.get(_VARIABLE)
         if not secret:
             fail(f"{path} names no SOS_ROOT_SECRET_KEY: give --data of another node")
     if not secret:

@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.table import Table
 
 from sos.admin.client import AdminUnreachable, ask_document, for_terminal
-from sos.cli.credentials import data_option, root_secret
+from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.config import Address
@@ -21,6 +21,9 @@ _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second
 _QUIET_S: Final = 5.0
 _MIB: Final = 1024 * 1024
+_NOT_NAMED: Final = (
+    "to see which objects are damaged, give --data DIR of a node, or set SOS_ROOT_SECRET_KEY"
+)
 
 
 @click.command(short_help="Show or start the re-reading of replicas.")
@@ -34,13 +37,15 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
     """Show how the nodes re-read their replicas, or have them do it now.
 
     The whole cluster: the node that is asked passes it on to every member that it reaches. Exit code 1 after --now when
-    damage was found that could not be repaired, or a node could not be scrubbed.
+    damage was found that could not be repaired, or a node could not be scrubbed. Damaged objects are named only with
+    the root secret key.
     """
     console = Console(width=None if Console().is_terminal else 140, stderr=as_json)
     if not now:
         rows = _rows(admin)
         if not rows:
             fail(f"the node at {admin} does not belong to a cluster yet")
+        _name_objects(rows, admin, data)
         if as_json:
             click.echo(json.dumps({"nodes": rows}, indent=2))
         else:
@@ -51,6 +56,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
         return
     begun = ask_document(admin, "POST", "/scrub", body={}, root_secret_key=root_secret(data))
     rows = _follow(console, admin, begun["request"])
+    _name_objects(rows, admin, data)
     problems = _problems(rows, begun["request"])
     if as_json:
         click.echo(json.dumps({"nodes": rows, "problems": problems}, indent=2))
@@ -65,6 +71,18 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
 def _rows(admin: Address) -> list[dict[str, Any]]:
     rows: list[dict[str, Any]] = ask_document(admin, "GET", "/scrub", has="nodes")["nodes"]
     return rows
+
+
+def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) -> None:
+    """Add ``damaged_objects`` to each row, or say why not."""
+    objects = {}
+    if any(row.get("damaged_blobs") for row in rows):
+        if not has_root_secret(data):
+            click.echo(_NOT_NAMED, err=True)
+            return
+        objects = ask_document(admin, "GET", "/damaged", root_secret_key=root_secret(data))
+    for row in rows:
+        row["damaged_objects"] = objects.get(row["name"], [])
 
 
 def _follow(console: Console, admin: Address, request: str) -> list[dict[str, Any]]:

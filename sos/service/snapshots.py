@@ -176,11 +176,11 @@ class SnapshotServer:
             raise Unavailable("too many copies of the catalog are being served")
 
     def _remove_old(self, unread_s: float) -> None:
-        # File times are wall times: at worst a copy is made twice.
+        # File times are wall times, and a clock may be set either way: at worst a copy is made twice.
         now_s = self._clock.wall_ms() / 1000
         for path in self._directory.glob("*"):
             with suppress(FileNotFoundError):
-                if now_s - path.stat().st_mtime > unread_s:
+                if abs(now_s - path.stat().st_mtime) > unread_s:
                     path.unlink()
 
 

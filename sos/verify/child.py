@@ -138,10 +138,13 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
     disk = ReadOnlyDisk()
     total, done, count = view.counters().blob_bytes, 0, 0
     members = {member.node for member in view.members()}
-    for record in _named(view):
+
+    def is_read(record: BlobRecord | None) -> bool:
+        """Those that count here, and those that nobody has."""
+        return record is not None and (node in record.holders or members.isdisjoint(record.holders))
+
+    for record in filter(is_read, _named(view)):
         is_lost = members.isdisjoint(record.holders)
-        if node not in record.holders and not is_lost:
-            continue
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         checked = check_replica(disk, blobs, expected)
         if checked.state is State.UNREADABLE:
@@ -157,12 +160,7 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> 
         count += 1
         teller.progress("blobs", min(done, total), total, "bytes")
     teller.facts(replicas=count)
-
-    def was_read(blob: BlobId) -> bool:
-        row = view.blob(blob)
-        return row is not None and (node in row.holders or members.isdisjoint(row.holders))
-
-    strangers = [blob for blob in _files(directory, teller) if not was_read(blob)]
+    strangers = [blob for blob in _files(directory, teller) if not is_read(view.blob(blob))]
     for blob in strangers[:_STRANGERS_MAX]:
         what = "not counted here by the catalog: an upload that never ended, a copy on its way, or forgotten"
         teller.finding("blobs", _below(directory, blob), what, is_damage=False)

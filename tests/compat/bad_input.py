@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from tests.compat.raw import Mode, RawClient, RawResponse, crc32_base64
+from tests.compat.raw import VERSIONING_ENABLED, Mode, RawClient, RawResponse, crc32_base64
 
 Send = Callable[["Context"], RawResponse]
 LATER = "later"
@@ -158,9 +158,8 @@ def tagging_document(tags: Sequence[tuple[str, str]]) -> bytes:
 
 
 def _enable_versioning(context: Context) -> None:
-    document = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     answer = context.client.request(
-        "PUT", f"/{context.bucket}", query=(("versioning", ""),), body=document
+        "PUT", f"/{context.bucket}", query=(("versioning", ""),), body=VERSIONING_ENABLED
     )
     assert answer.status == 200, answer
 

@@ -26,6 +26,7 @@ from xml.etree import ElementTree
 EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 S3_NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 CHUNK_BYTES = 64 * 1024
+VERSIONING_ENABLED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 class Mode(Enum):

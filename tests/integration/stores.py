@@ -26,6 +26,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.views import View
 from sos.disk import SystemDisk
 from sos.errors import Corruption
+from tests.compat.raw import VERSIONING_ENABLED
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, rests_s
 from tests.load.client import Credentials, signed_head
 from tests.unreached import Unreached
@@ -143,6 +144,11 @@ def make_bucket(node: TestNode) -> None:
     until(
         lambda: request(node, "PUT", f"/{BUCKET}").status in (200, 409), "there is a bucket", 20.0
     )
+
+
+def enable_versioning(node: TestNode) -> None:
+    reply = request(node, "PUT", f"/{BUCKET}", query="versioning=", body=VERSIONING_ENABLED)
+    assert reply.status == 200, reply
 
 
 def content(seed: str, size: int) -> bytes:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from sos.errors import EXIT_USAGE
-from tests.compat.raw import Credentials, RawClient, RawResponse
+from tests.compat.raw import VERSIONING_ENABLED, Credentials, RawClient, RawResponse
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 
 HOUR_S = 3600.0
@@ -140,7 +140,7 @@ def test_a_node_with_a_wrong_clock_changes_nothing_where_time_counts(tmp_path: P
     settings = {
         "lifecycle": b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>"
         b"<Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>",
-        "versioning": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+        "versioning": VERSIONING_ENABLED,
         "object-lock": b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
     }
     with Cluster(tmp_path) as cluster:

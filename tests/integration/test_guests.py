@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 import pytest
 
 from sos.catalog.model import account_number
-from tests.compat.raw import RawClient, RawResponse, crc32_base64
+from tests.compat.raw import VERSIONING_ENABLED, RawClient, RawResponse, crc32_base64
 from tests.integration.s3_single import Endpoint, serve
 from tests.integration.test_access_races import ACCOUNT, GUEST, add_guest
 
@@ -103,8 +103,7 @@ def _delete(bucket: Bucket, *entries: str) -> bytes:
 
 def test_a_version_can_be_denied_by_every_way(bucket: Bucket) -> None:
     """``s3:VersionId`` is that of the version which is read, copied or deleted, not of the request's parameter alone."""
-    state = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-    assert bucket.set("versioning", state) == 200
+    assert bucket.set("versioning", VERSIONING_ENABLED) == 200
     secret, other = (
         str(bucket.put(bucket.owner, "k").header("x-amz-version-id")) for _ in range(2)
     )

@@ -54,9 +54,8 @@ class History:
 async def _write(links: list[CoreLink], number: int, history: History, stop: asyncio.Event) -> None:
     count = 0
     while not stop.is_set():
-        link = links[
-            number % len(links)
-        ]  # a client of a killed node waits for it, the others go on
+        # A client of a killed node waits for it, the others go on.
+        link = links[number % len(links)]
         key, data = f"{number:03d}/{count:08d}", os.urandom(200)
         count += 1
         try:
@@ -83,9 +82,8 @@ async def _kill(
     killed_at = time.monotonic()
     if len(victims) < len(cores.nodes):
         async with asyncio.timeout(15):
-            while (
-                history.last_ack <= killed_at + 0.05
-            ):  # answers that were on their way do not count
+            # Answers that were on their way do not count.
+            while history.last_ack <= killed_at + 0.05:
                 await history.another()
         history.gaps_s.append(history.last_ack - killed_at)
     for victim in victims:

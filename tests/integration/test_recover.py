@@ -14,6 +14,7 @@ from tests.integration.stores import (
     BUCKET,
     KIB,
     content,
+    enable_versioning,
     get,
     make_bucket,
     put,
@@ -123,8 +124,7 @@ def test_the_id_of_a_version_that_was_lost_is_not_given_again(tmp_path: Path) ->
         cluster.start()
         first, second, survivor = cluster.nodes
         make_bucket(first)
-        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-        assert request(first, "PUT", f"/{BUCKET}", query="versioning=", body=enabled).status == 200
+        enable_versioning(first)
         kept = _put_versions(first, b"kept")
         cluster.wait_in_sync()
         assert cluster.stop_node(survivor) == 0

@@ -32,6 +32,7 @@ from tests.integration.stores import (
     check_all,
     check_sound,
     content,
+    enable_versioning,
     get,
     make_bucket,
     metric,
@@ -227,8 +228,7 @@ def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path)
         cluster.start()
         (node,) = cluster.nodes
         make_bucket(node)
-        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-        assert request(node, "PUT", f"/{BUCKET}", query="versioning=", body=enabled).status == 200
+        enable_versioning(node)
         first = request(node, "PUT", f"/{BUCKET}/a", body=content("a", MIB))
         source = (("x-amz-copy-source", f"/{BUCKET}/a"),)
         copied = request(node, "PUT", f"/{BUCKET}/b", headers=source)

@@ -139,9 +139,8 @@ def _lose_one_that_knows(cluster: Cluster, written: dict[str, bytes]) -> None:
         "the wiped one has met the one that was down",
         deadline_s=40,
     )
-    with (
-        ThreadPoolExecutor() as pool
-    ):  # each takes as long as an answer may take: several election timeouts
+    # Each takes as long as an answer may take: several election timeouts.
+    with ThreadPoolExecutor() as pool:
         answers = [
             *(pool.submit(request, node, "GET", f"/{BUCKET}/k0") for node in (second, third)),
             *(

@@ -17,9 +17,8 @@ from sos.raft.messages import decode_members
 from sos.raft.snapshot import SnapshotPoint
 
 KEYS = 8
-Observe = Callable[
-    [LogEntry, object], None
-]  # an entry was applied, and the digest after it, if known
+# An entry was applied, and the digest after it, if known.
+Observe = Callable[[LogEntry, object], None]
 
 
 class Machine(Protocol):

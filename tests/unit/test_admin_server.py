@@ -54,7 +54,7 @@ class Core:
         return [KeyRow(access_key="SOSNEW", root=False, enabled=True, prefixes=(_HOSTILE,))]
 
     def scrub_states(self) -> list[dict[str, Any]]:
-        return [{"name": "n1", "age_s": None, "damaged_objects": [_HOSTILE]}]
+        return [{"name": "n1", "age_s": None, "damaged_blobs": 1, "damaged_objects": [_HOSTILE]}]
 
 
 class Node:
@@ -191,8 +191,8 @@ def test_what_is_no_text_is_refused() -> None:
     assert (answer.status, node.core.made) == (400, [])
 
 
-def _command(handler: Handler, words: str) -> Result:
-    environment = {"SOS_ROOT_SECRET_KEY": _ROOT}
+def _command(handler: Handler, words: str, secret: str | None = _ROOT) -> Result:
+    environment = {"SOS_ROOT_SECRET_KEY": secret}
     return _at(
         handler,
         lambda at: CliRunner().invoke(sos, [*words.split(), "--admin", str(at)], env=environment),
@@ -214,6 +214,18 @@ def test_what_clients_wrote_does_not_steer_the_terminal(words: str) -> None:
 
     assert result.exit_code == 0, result.exception
     assert r"x\x1bc[/tmp]\nall" in result.stdout
+
+
+def test_no_object_is_named_without_the_root_secret_key() -> None:
+    """Whoever reached the port for its metrics read the names of damaged objects."""
+    node = Node()
+
+    result = _command(node.serve, "scrub --json", secret=None)
+
+    assert json.loads(result.stdout)["nodes"][0]["damaged_blobs"] == 1
+    assert "to see which objects are damaged, give --data" in result.stderr
+    assert not any(b"all is fine" in answer.body for _, answer in node.passed)
+    assert node.answer(Request(method="GET", path="/damaged", headers={}, body=b"")).status == 403
 
 
 @pytest.mark.parametrize(

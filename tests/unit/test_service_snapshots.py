@@ -210,6 +210,12 @@ def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
         await served.server.remove_unread()
         assert list(served.directory.iterdir()) == []
 
+        ahead = served.directory / f"{N2}.{_token(3)}"
+        ahead.write_bytes(b"read before the clock was set back")
+        os.utime(ahead, (0, served.clock.wall_ms() / 1000 + SNAPSHOT_KEPT_S + 1))
+        await served.server.remove_unread()
+        assert not ahead.exists()
+
     asyncio.run(run())
 
 

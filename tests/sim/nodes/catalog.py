@@ -29,9 +29,8 @@ from tests.faults.simdisk import PlannedFault
 
 _PAGE_BYTES: Final = 4096
 OldMeta = tuple[Path, int, bytes]  # file, offset, and what stood there
-Observe = Callable[
-    [Entry, list[bytes] | None, bytes], None
-]  # an entry, its results, the digest after it
+# Of an entry, its results, the digest after it.
+Observe = Callable[[Entry, list[bytes] | None, bytes], None]
 
 
 class NodeCatalog:
