@@ -226,6 +226,19 @@ def test_what_is_left_is_used(
     _check_starts(tmp_path, applied)
 
 
+def test_a_remade_identity_leaves_room_for_later_starts(tmp_path: Path) -> None:
+    """Its boot number is the clock's seconds, and the upper half of the sequence of holder reports, which has 63 bits."""
+    _member(tmp_path)
+    _damage_identity(tmp_path)
+    in_2040 = ManualClock(wall_ms=2_210_000_000_000)
+
+    recover(SystemDisk(), str(tmp_path), ["n1"], clock=in_2040, is_sure=True)
+
+    found = read_identity(SystemDisk(), str(tmp_path))
+    assert found is not None
+    assert 1 << 30 < found.identity.boot < (1 << 31) - 1_000_000
+
+
 def _epoch(path: Path) -> int:
     found = read_identity(SystemDisk(), str(path))
     assert found is not None

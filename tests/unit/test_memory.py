@@ -14,10 +14,12 @@ from sos.blob.room import UploadRoom
 from sos.blob.sink import StoredBlob
 from sos.catalog.model import NodeId
 from sos.clock import ManualClock
-from sos.errors import QueueFull
-from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
+from sos.errors import DiskFull, QueueFull
+from sos.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
 from sos.memory_sizes import gateways_for, memory_bytes, sizes_for
+from sos.s3.checksums import new_hasher
 from sos.s3.intake import Intake
+from sos.service import copied
 
 
 def test_a_small_machine_gets_less_of_everything() -> None:
@@ -65,34 +67,64 @@ def test_buffers_count_until_their_last_view_is_gone() -> None:
     assert held_bytes() == before
 
 
-def test_a_stalled_upload_holds_nothing_that_was_written() -> None:
-    """P17, P18: what each of many slow clients keeps would be missing for all."""
+class _Target:
+    """Takes all that is written, or fails with ``error``."""
 
-    class Target:
-        unsent_bytes = 0
+    unsent_bytes = 0
 
-        async def __aenter__(self) -> Target:
-            return self
+    def __init__(self, error: type[Exception] | None = None) -> None:
+        self._error = error
 
-        async def __aexit__(self, *_: object) -> None:
-            pass
+    async def __aenter__(self) -> _Target:
+        return self
 
-        async def write(self, data: Buffer, crc: int | None = None) -> None:
-            pass
+    async def __aexit__(self, *_: object) -> None:
+        pass
 
-        async def commit(self) -> StoredBlob:
-            raise AssertionError("the body has not ended")
+    async def write(self, data: Buffer, crc: int | None = None) -> None:
+        if self._error is not None:
+            raise self._error("no room")
+
+    async def commit(self) -> StoredBlob:
+        raise AssertionError("the body has not ended")
+
+
+@pytest.mark.parametrize("error", [None, DiskFull], ids=["stalled", "failed"])
+def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None) -> None:
+    """P17, P18: what each of many slow clients keeps would be missing for all; so would what each failed write leaves to the collector."""
 
     async def run() -> int:
-        lane = Lane(NodeId("n1@a"), Target, lambda: None, ManualClock())
+        lane = Lane(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
         lane.push(Piece(aligned_buffer(MIB), 0))
         for _ in range(5):
             await asyncio.sleep(0)
+        assert lane.is_alive == (error is None)
         held = held_bytes()
         lane.give_up("the test is over")
         return held
 
     assert asyncio.run(run()) == 0
+
+
+def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Scenario 45: SlowDown instead of a wait without end; a small one passes."""
+    monkeypatch.setattr(copied, "BODY_IDLE_S_MAX", 0.0)
+    copier = copied.Copier(new_hasher, Executor(), 8 * MIB)
+
+    async def copy(size_bytes: int) -> None:
+        async with copier.turn(size_bytes):
+            pass
+
+    async def run() -> None:
+        for _ in range(2):
+            async with copier.turn(GIB):
+                await copy(KIB)
+                with pytest.raises(QueueFull):
+                    await copy(MIB)
+
+    asyncio.run(run())
 
 
 def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> None:

@@ -1,0 +1,32 @@
+"""Whole nodes whose wall clocks are wrong (decision 107). Times are virtual."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.crash.calls import Run
+from tests.sim.nodes.machine import Machine
+
+_MONTH_MS: Final = 30 * 24 * 3_600_000
+
+
+def _is_told_off(machine: Machine) -> bool:
+    """What its first gateway goes by."""
+    gateway = machine.gateways[0]
+    assert gateway is not None
+    assert gateway.parts is not None
+    return gateway.parts.access.link.state.is_clock_off
+
+
+def test_a_clock_stays_wrong_while_nobody_is_heard(run: Run) -> None:
+    """Else a write that it dated meanwhile would be committed as soon as the others are back."""
+    leader, other, late = run.roles()
+    late.set_wall_clock(-_MONTH_MS)
+    run.until(lambda: _is_told_off(late))
+    assert not _is_told_off(leader)
+
+    for loop in (*leader.loops(), *other.loops()):
+        loop.pause()
+    run.cluster.world.run_for(10.0)
+
+    assert _is_told_off(late)
