@@ -271,11 +271,11 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             s3_address=newcomer.s3_address,
         )
     )
-    # Who heals brings back what was; every removal waits for that.
-    is_new = not comes_back(name, situation)
-    if node in situation.unreached and (is_new or len(members.members) == 1):
+    # Who heals brings back what was; every removal waits for that. But of two, each is needed for every write.
+    is_examined = not comes_back(name, situation) or len(members.members) == 1
+    if node in situation.unreached and is_examined:
         return _unreached(newcomer, situation.unreached[node])
-    stops_writes = is_new and situation.stops_writes(proposed)
+    stops_writes = is_examined and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
         return Wait(
             reason=f"{name} is not admitted while {situation.hindrances(proposed)}",

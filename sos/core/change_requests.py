@@ -23,7 +23,8 @@ _WAITING_MAX: Final = 256
 _TEXT_CHARS_MAX: Final = 1000
 _NO_LEADER: Final = ChangeAnswer(
     state=ChangeState.UNKNOWN,
-    reason="no leader that a majority follows answers: start the members that `sos status` shows as not reachable",
+    reason="no leader that a majority follows answers: start the members that `sos status` shows as not reachable, "
+    "and make room on those that are full",
 )
 
 

@@ -145,7 +145,8 @@ class Scrub:
     def values(self) -> dict[str, Any]:
         """What `sos scrub` and the status show: plain values."""
         position = self._now or self._position
-        total = self._bytes_total()
+        # What the pass found bad is owed by now, and so no part of what this node holds.
+        total = max(self._bytes_total(), position.bytes_done)
         rate = self._rate(position)
         left = max(total - position.bytes_done, 0)
         damaged, objects = self._damaged.shown

@@ -438,6 +438,16 @@ def test_the_second_member_answers_at_its_blob_port_whatever_its_name() -> None:
     assert isinstance(judge(_add("n4"), replace(situation, unreached=unreached)).step, Wait)
 
 
+def test_the_second_member_has_room_whatever_its_name() -> None:
+    """After `sos recover` lost writes may fill its disk: let in, it would stop all writes, and could not be emptied."""
+    lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
+    low = frozenset({_node("n4")})
+    situation = _situation("n1", removals=lost, disk_low=low, **_newcomer("n4"))
+    step = judge(_add("n4"), situation).step
+    assert isinstance(step, Wait)
+    assert "the disk of n4 is nearly full" in step.reason
+
+
 def test_a_leader_hands_over_before_it_is_removed() -> None:
     """protocols.md 3.5: the library's leader counts itself always."""
     match = {_node("n1"): 5, _node("n2"): 99}

@@ -97,7 +97,10 @@ class Catalog:
         return set(), None
 
     def member_copies(self, node: NodeId) -> MemberCopies | None:
-        return None
+        owed = [one.size_bytes for one in self.owed(node, b"", len(self.rows))]
+        return MemberCopies(
+            node=node, since_index=0, report_sequence=0, blobs_owed=len(owed), bytes_owed=sum(owed)
+        )
 
     def counters(self) -> Counters:
         return Counters(
@@ -310,7 +313,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
 
 
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
-    """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
+    """`sos scrub --now` fell back from 100 to 0 % for as long as they took; and went over 100, as what is owed is not held."""
 
     async def work() -> dict[str, Any]:
         await bed.store(1, 20 * KIB)
@@ -324,7 +327,10 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
         await running
         return values
 
-    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for 1 repairs"
+    values = bed.run(work())
+
+    assert progress_of({"name": "n1", "age_s": 0, **values}) == "n1 waits for 1 repairs"
+    assert values["bytes_total"] == values["bytes_done"] == 20 * KIB
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
