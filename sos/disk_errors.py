@@ -34,7 +34,8 @@ def note_disk_error(config: Config, now_ms: int) -> None:
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)
         note.touch(mode=0o600)
-        note.write_text(json.dumps({"version": _VERSION, "times_ms": [*before, now_ms]}))
+        document = {"version": _VERSION, "times_ms": [*before, now_ms], "inode": note.stat().st_ino}
+        note.write_text(json.dumps(document))
 
 
 def check_disk_errors(config: Config, now_ms: int) -> None:
@@ -43,8 +44,9 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
     times_ms = _read(note)
     if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
         raise StartRefused(
-            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, and copy the directory "
-            "(start with an empty one only if other members have the data); "
+            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, copy the directory, and run "
+            "`sos rejoin DIR --moved` (start with an empty one only among three or more members, and "
+            "only if other members have the data); "
             f"to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
             exit_code=EXIT_DISK,
         )
@@ -79,9 +81,11 @@ def _left_s(config: Config, at_ms: int, now_ms: int) -> float:
 
 
 def _read(note: Path) -> list[int]:
-    """None of a note that is absent, torn or newer."""
+    """None of a note that is absent, torn or newer; nor of one that was copied, as to a new disk."""
     try:
         document = json.loads(note.read_text())
-        return [int(at) for at in document["times_ms"]] if document["version"] == _VERSION else []
+        inode = note.stat().st_ino
+        counts = document["version"] == _VERSION and document.get("inode", inode) == inode
+        return [int(at) for at in document["times_ms"]] if counts else []
     except (OSError, ValueError, KeyError, TypeError):
         return []

@@ -30,8 +30,9 @@ _AWAY = ("not reachable", "it does not answer", "silent for", "connection lost",
 _REMOVED = "this node was removed"
 
 _KEPT = (
-    "start the other members: nothing else is to be done once a majority of them runs. If all of them serve and are in sync, "
-    "and this node still waits after a minute, they went on without it: `sos rejoin DIR --force` here. Only if too few of them can run: stop all, and run "
+    "start the other members: nothing else is to be done once they serve. If all of them serve and are in sync, "
+    "and this node still waits after a minute, they went on without it: `sos rejoin DIR --force` here. Only if those that can run "
+    "are no majority of all members (of two, the other one never is): stop all, and run "
     "`sos recover DIR --only NAME,...` here, then what it prints on each of the others that are left"
 )
 

@@ -158,8 +158,9 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     count = max((row.get("damaged_blobs", 0) for row in rows), default=0)
     if count:
         problems.append(
-            f"{count} blobs are damaged on all members; unless a GET still answers, write these objects again, or delete them: "
-            + (", ".join(objects) or "not known yet")
+            f"{count} blobs are damaged on all members; a node that was removed, or left out by `sos recover`, may still "
+            "have them: `sos rejoin DIR` there, start it, `sos member add`. Else, unless a GET still answers, write these objects "
+            "again, or delete them: " + (", ".join(objects) or "not known yet")
         )
     return problems
 

@@ -100,8 +100,8 @@ def _gone_warnings(member: Member) -> list[str]:
     """No reason to end: the file that is open may be the last one."""
     catalog = None if os.path.exists(member.store.file) else member.store.file
     return [
-        f"{file} is gone, and this node goes on with what it has open. If the other members are in sync, restart it: they heal "
-        "it. The only member: copy all objects out first"
+        f"{file} is gone, and this node goes on with what it has open. Among three or more members, once all others are in sync, "
+        "restart it: they heal it. Of two, add a third one first. The only member: copy all objects out first"
         for file in (catalog, member.journal.removed_path())
         if file is not None
     ]

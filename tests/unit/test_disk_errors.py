@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -43,6 +44,18 @@ def test_errors_count_below_the_reserve_too(
     _leave_free(monkeypatch, disk_sizes(config).reserve - 1)
     with pytest.raises(StartRefused, match=r"failed twice.* only if other members have the data"):
         _end_twice_and_start(config)
+
+
+def test_a_copy_on_a_new_disk_starts_at_once(
+    config: Config, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Who did as told was told again to replace the disk."""
+    with pytest.raises(StartRefused, match="copy the directory"):
+        _end_twice_and_start(config)
+
+    copy = shutil.copytree(config.node.data, tmp_path_factory.mktemp("new") / "data")
+
+    check_disk_errors(load({"data": str(copy), "name": "n1"}, environment={}, cores=2), 3000)
 
 
 def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -313,7 +313,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
 
 
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
-    """`sos scrub --now` fell back from 100 to 0 % for as long as they took; and went over 100, as what is owed is not held."""
+    """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
 
     async def work() -> dict[str, Any]:
         await bed.store(1, 20 * KIB)
@@ -327,10 +327,27 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
         await running
         return values
 
-    values = bed.run(work())
+    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for 1 repairs"
 
-    assert progress_of({"name": "n1", "age_s": 0, **values}) == "n1 waits for 1 repairs"
-    assert values["bytes_total"] == values["bytes_done"] == 20 * KIB
+
+def test_a_pass_never_has_read_more_than_all(bed: Bed) -> None:
+    """What it finds bad is owed, and no longer held: `sos scrub --now` said 124 %."""
+    shown = []
+
+    def lost(name: BlobId) -> None:
+        bed.drop_holder(name)
+        shown.append(bed.scrub.values())
+
+    async def work() -> None:
+        for number in range(1, 4):
+            await bed.store(number, 9 * MIB)
+            _flip(bed.path(number), 100)
+        await bed.scrub.run_now(bed.reports.append)
+
+    bed.on_lost = lost
+    bed.run(work())
+
+    assert 0 < shown[-1]["bytes_done"] <= shown[-1]["bytes_total"]
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
