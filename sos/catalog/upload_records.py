@@ -6,6 +6,7 @@ As ``records``: ``checksum (8) + msgpack [tag, version, fields...]``.
 from __future__ import annotations
 
 import struct
+from bisect import bisect_left
 from typing import Final
 
 from sos.catalog.codec import decode_result, encode_result
@@ -84,14 +85,27 @@ def decode_upload(row_key: bytes, value: bytes) -> UploadRecord:
 _NO_MORE: Final = (None, "")  # of versions 1 and 2
 
 
-def encode_uploads_of(uploads: tuple[UploadId, ...]) -> bytes:
-    """The uploads in progress of one key, in order of creation."""
+def encode_uploads_of(uploads: tuple[bytes, ...]) -> bytes:
+    """The uploads in progress of one key, in order of creation; single ids, or runs of them."""
     return pack((66, 1, b"".join(uploads)))
 
 
 def decode_uploads_of(row_key: bytes, value: bytes) -> tuple[UploadId, ...]:
-    joined: bytes = unseal_fields(row_key, value, 66, 1)[2]
+    joined = decode_joined_uploads(row_key, value)
     return tuple(UploadId(joined[at : at + _ID_BYTES]) for at in range(0, len(joined), _ID_BYTES))
+
+
+def decode_joined_uploads(row_key: bytes, value: bytes) -> bytes:
+    """The same ids in one piece, for ``uploads_around``."""
+    joined: bytes = unseal_fields(row_key, value, 66, 1)[2]
+    return joined
+
+
+def uploads_around(joined: bytes, upload: bytes) -> tuple[bytes, bytes]:
+    """The ids before ``upload`` and those behind it. The others are not looked at: a key may have thousands."""
+    places = range(0, len(joined), _ID_BYTES)
+    at = _ID_BYTES * bisect_left(places, upload, key=lambda at: joined[at : at + _ID_BYTES])
+    return joined[:at], joined[at:].removeprefix(upload)
 
 
 def encode_part(record: PartRecord) -> bytes:

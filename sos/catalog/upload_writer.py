@@ -67,9 +67,9 @@ class UploadWriter(RowWriter):
         self._add(keys.upload_key(record.upload), upload_records.encode_upload(record))
         key = record.key.encode()
         row_key = keys.tree_key(UPLOADS, record.bucket_id, key)
-        others = self._row(row_key, upload_records.decode_uploads_of) or ()
-        uploads = tuple(sorted((*others, record.upload)))
-        self._replace(row_key, upload_records.encode_uploads_of(uploads))
+        others = self._row(row_key, upload_records.decode_joined_uploads) or b""
+        before, behind = upload_records.uploads_around(others, record.upload)
+        self._replace(row_key, upload_records.encode_uploads_of((before, record.upload, behind)))
         if not others and len(key) > PIECE:
             self._count_pointers(record.bucket_id, key, 1, UPLOADS)
 
@@ -77,9 +77,9 @@ class UploadWriter(RowWriter):
         removed = self._take(keys.upload_key(upload))
         assert removed is not None, "an upload that ends has a row"
         row_key = keys.tree_key(UPLOADS, bucket_id, key)
-        all_of_key = self._row(row_key, upload_records.decode_uploads_of) or ()
-        left = tuple(other for other in all_of_key if other != upload)
-        if left:
+        all_of_key = self._row(row_key, upload_records.decode_joined_uploads) or b""
+        left = upload_records.uploads_around(all_of_key, upload)
+        if any(left):
             self._replace(row_key, upload_records.encode_uploads_of(left))
             return
         self._take(row_key)

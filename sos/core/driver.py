@@ -18,7 +18,7 @@ from sos.core.catchup import CatchUp, MemberView
 from sos.core.contacts import Contacts
 from sos.core.gossip import Peers
 from sos.core.last_look import LastLook
-from sos.core.leaving import Quorum, holds_all_before
+from sos.core.leaving import Quorum, TooFew, holds_all_before
 from sos.core.newcomers import Newcomer
 from sos.core.places import follow, misplaced
 from sos.core.reach import Reach
@@ -94,6 +94,7 @@ class MemberDriver:
         self._is_near = False
         self._told = ""
         self._clock = clock
+        self._too_few = TooFew(clock)
         self._hand_over_at_s = 0.0
         self._heir = 0
         self.learners: dict[NodeId, Newcomer] = {}
@@ -169,6 +170,9 @@ class MemberDriver:
         if not any(member.leaving for member in members.members):
             return frozenset()
         rest = MemberList(members=tuple(one for one in members.members if not one.leaving))
+        return self._too_few.whole(rest, lambda: self._read_whole(rest, views))
+
+    def _read_whole(self, rest: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:
         staying = rest.nodes
         # The one that leaves may be away for a while. What only others have that are away stays with them.
         sources = frozenset(

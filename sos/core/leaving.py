@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from sos.catalog.keys import first_index_of
 from sos.catalog.model import NodeId
 from sos.catalog.views import View
+from sos.clock import Clock
+from sos.raft.members import MemberList
 
 _PAGE: Final = 256
 _PAGES_MAX: Final = 32  # this runs in the core's loop: about 0.1 s
 _NEWEST_INDEX: Final = 2**64
+_REST_TIMES: Final = 10  # as long as a look took
 
 
 class Quorum(NamedTuple):
@@ -18,6 +22,29 @@ class Quorum(NamedTuple):
 
     nodes: frozenset[NodeId]
     size: int
+
+
+class TooFew:
+    """Remembers for a while that too few hold all: where thousands of blobs are lost, looking would be all that the leader does.
+
+    That enough do is never remembered: a member goes by what is so now.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._of: MemberList | None = None
+        self._whole = frozenset[NodeId]()
+        self._until = 0.0
+
+    def whole(self, rest: MemberList, look: Callable[[], frozenset[NodeId]]) -> frozenset[NodeId]:
+        """Those of ``rest`` that hold all, as ``look`` finds them."""
+        began = self._clock.monotonic()
+        if rest != self._of or began >= self._until:
+            self._whole = look()
+            now = self._clock.monotonic()
+            self._of = rest if len(self._whole) < rest.majority else None
+            self._until = now + _REST_TIMES * (now - began)
+        return self._whole
 
 
 def owes_only_lost(

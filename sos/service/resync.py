@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.catalog.model import BlobId, NodeId
@@ -34,6 +35,8 @@ _COMPARISON_BYTES: Final = 8
 _REST_S: Final = 0.001
 # Asked for at a time: the next one is there when the last blobs of one are slow.
 _BATCHES_MAX: Final = 2
+# Of owed blobs that no member holds, so many are tried each time; all of them by the full comparison, once an hour.
+_UNHELD_MAX: Final = 32
 
 # Holders learn again how long their clients wait in peace (``courtesy``): the load may be another one by now.
 _CALM_EVERY_S: Final = 60.0
@@ -190,16 +193,25 @@ class Resync:
     async def _owed(
         self, node: NodeId, progress: _Progress
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
-        after = b""
+        after, unheld = b"", 0
         while True:
             page = self._access.peek(_owed_page(node, after))
+            held = self._access.peek(partial(self._held, page))
             for owed in page:
                 progress.saw(owed.size_bytes, is_missing=True)
-                yield owed.blob, owed.size_bytes
+                unheld += owed.blob not in held
+                if owed.blob in held or unheld <= _UNHELD_MAX:
+                    yield owed.blob, owed.size_bytes
+                else:
+                    progress.failed += 1
             if len(page) < ROWS:
                 return
             after = page[-1].blob
             await asyncio.sleep(_REST_S)
+
+    def _held(self, page: list[OwedBlob], view: View) -> set[BlobId]:
+        """Those of which some member is listed with a good copy."""
+        return {one.blob for one in page if self._members.of(frozenset(view.holders(one.blob)))}
 
     async def _compare(
         self, member: PeerAddress, last: bytes, progress: _Progress

@@ -145,8 +145,7 @@ class Scrub:
     def values(self) -> dict[str, Any]:
         """What `sos scrub` and the status show: plain values."""
         position = self._now or self._position
-        # What the pass found bad is owed by now, and so no part of what this node holds.
-        total = max(self._bytes_total(), position.bytes_done)
+        total = max(self._bytes_total(), position.bytes_total, position.bytes_done)
         rate = self._rate(position)
         left = max(total - position.bytes_done, 0)
         damaged, objects = self._damaged.shown
@@ -216,6 +215,7 @@ class Scrub:
         Blobs that are named meanwhile wait for the next pass: clients may write faster than this reads.
         """
         last = self._access.peek(lambda view: view.last_blob())
+        position.bytes_total = self._bytes_total()
         while await self._may_go_on(position, pace):
             if position.is_in_catalog:
                 if not await self._check_records(position, pace):
@@ -403,11 +403,7 @@ class Scrub:
         named_at = self._clock.monotonic()
         while True:
             try:
-                page = self._access.peek(_owed_page(self._self_id, self._owed_after))
-                for owed in page:
-                    record = self._access.peek(lambda view, o=owed: view.blob(o.blob))  # type: ignore[misc]
-                    self._damaged.note(owed.blob, record)
-                self._owed_after = page[-1].blob if len(page) == _PAGE else b""
+                await self._look_at_owed()
                 if self._now is None:
                     await self._settle()
                 # Not for each page: it looks through every key.
@@ -420,6 +416,19 @@ class Scrub:
             except (MemoryError, RuntimeError) as error:  # the latter: no thread could be started
                 log.error("scrub.unseen", why=repr(error))
             await asyncio.sleep(_LOOK_S)
+
+    async def _look_at_owed(self) -> None:
+        """The next page, and further ones while they have news: after a start the count is whole at once."""
+        while True:
+            before = len(self._damaged)
+            page = self._access.peek(_owed_page(self._self_id, self._owed_after))
+            for owed in page:
+                record = self._access.peek(lambda view, o=owed: view.blob(o.blob))  # type: ignore[misc]
+                self._damaged.note(owed.blob, record)
+            self._owed_after = page[-1].blob if len(page) == _PAGE else b""
+            if not self._owed_after or len(self._damaged) <= before:
+                return
+            await asyncio.sleep(0)  # requests go first
 
     async def _tell(self, report: Report) -> None:
         while True:

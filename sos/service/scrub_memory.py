@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
@@ -25,6 +25,8 @@ class Position:
     table_end: bytes = b""
     blobs_done: int = 0
     bytes_done: int = 0
+    # When the pass began or went on: what it finds lost is owed, and leaves the catalog's figure. Not remembered.
+    bytes_total: int = field(default=0, compare=False)
     found: int = 0
     unreadable: int = 0  # replicas that are there, and of whose bytes nothing is known
 

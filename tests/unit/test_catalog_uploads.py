@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -300,3 +301,16 @@ def test_uploads_of_long_keys_are_listed_in_order(catalog: Catalog) -> None:
         assert [upload.key for upload in some.uploads] == keys[3:5]
         assert some.truncated
         assert (some.last_key, some.last_upload) == (keys[4], uploads[keys[4]])
+
+
+def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalog) -> None:
+    """A client that begins the same upload again and again: 5,000 of them held every core for six seconds."""
+    count = 300
+    for _ in range(count):
+        catalog.create()
+
+    with cProfile.Profile() as profile:
+        result = catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket"))
+
+    assert result == Done()
+    assert sum(entry.callcount for entry in profile.getstats()) < 200 * count

@@ -8,7 +8,9 @@ from sos.catalog.answers import OwedBlob
 from sos.catalog.keys import first_index_of
 from sos.catalog.model import BlobId, NodeId
 from sos.catalog.views import View
-from sos.core.leaving import holds_all_before, owes_only_lost
+from sos.clock import ManualClock
+from sos.core.leaving import TooFew, holds_all_before, owes_only_lost
+from sos.raft.members import Member, MemberList
 
 NODE = NodeId("n2@0000000000000002")
 OTHER = NodeId("n3@0000000000000003")
@@ -75,3 +77,23 @@ def test_any_number_of_blobs_that_nobody_can_give_keeps_nobody() -> None:
     for counted in (False, True):
         others = frozenset({OTHER})
         assert holds_all_before(more, NODE, 100, others=others, if_many=counted) == counted
+
+
+def test_a_long_look_is_repeated_at_once_only_if_it_lets_a_member_go() -> None:
+    """With 10,000 lost blobs each took 70 ms a member, several times a second, in the loop that sends heartbeats."""
+    rows = (Member(node=one, address="", blob_address="", s3_address="") for one in (NODE, OTHER))
+    rest, clock = MemberList(members=tuple(rows)), ManualClock()
+    too_few = TooFew(clock)
+
+    def whole(*found: NodeId, of: MemberList = rest) -> frozenset[NodeId]:
+        def look() -> frozenset[NodeId]:
+            clock.advance(0.2)
+            return frozenset(found)
+
+        return too_few.whole(of, look)
+
+    assert whole(NODE) == whole(NODE, OTHER) == {NODE}
+    clock.advance(2.1)
+    assert whole(NODE, OTHER) == {NODE, OTHER}
+    assert whole(NODE) == {NODE}
+    assert not whole(of=rest.without(OTHER))

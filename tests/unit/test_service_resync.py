@@ -88,6 +88,9 @@ class FakeCatalog:
     def blob(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
+    def holders(self, name: BlobId) -> tuple[NodeId, ...]:
+        return self.rows[name].holders if name in self.rows else ()
+
     def has_blob_file(self, name: BlobId) -> bool:
         return name in self.rows
 
@@ -672,3 +675,21 @@ def test_pace_lets_a_hundredth_of_a_second_through_at_once_and_then_its_rate() -
     assert pace.reserve(10) == pytest.approx(0)
     assert pace.reserve(100) == pytest.approx(0)
     assert pace.reserve(1) == pytest.approx(0.1)
+
+
+def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> None:
+    """Ten thousand kept three gateways busy and filled their logs, and what could be had waited behind them."""
+    bed, count = Bed(), 2 * RESYNC_BATCH_BLOBS
+    bed.catalog.name(*range(1, count + 1), holders=())
+    bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
+    bed.catalog.name(count + 1)
+
+    values = bed.run(full=False)
+
+    assert (values["failed"], bed.disk.pulled) == (count, [blob(count + 1)])
+    assert sum(bed.peers.requests) < 100
+
+    # A comparison tries all: bad copies may make a good one.
+    bed.peers.requests.clear()
+    bed.run(full=True)
+    assert sum(bed.peers.requests) == count

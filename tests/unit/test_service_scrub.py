@@ -330,24 +330,24 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
     assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for 1 repairs"
 
 
-def test_a_pass_never_has_read_more_than_all(bed: Bed) -> None:
-    """What it finds bad is owed, and no longer held: `sos scrub --now` said 124 %."""
-    shown = []
+def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
+    """It was read and is owed now: `sos scrub --now` came to 124 %, with no time to go long before its end."""
+    told: list[str] = []
 
     def lost(name: BlobId) -> None:
         bed.drop_holder(name)
-        shown.append(bed.scrub.values())
+        told.append(progress_of({"name": "n1", "age_s": 0, **bed.scrub.values()}).split()[1])
 
     async def work() -> None:
-        for number in range(1, 4):
-            await bed.store(number, 9 * MIB)
-            _flip(bed.path(number), 100)
+        for number in range(1, 5):
+            await bed.store(number, 20 * KIB)
+            bed.path(number).unlink()
         await bed.scrub.run_now(bed.reports.append)
 
     bed.on_lost = lost
     bed.run(work())
 
-    assert 0 < shown[-1]["bytes_done"] <= shown[-1]["bytes_total"]
+    assert told == ["25", "50", "75", "100"]
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
@@ -395,6 +395,8 @@ def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=())
+        for name in map(blob, range(2, 1200)):
+            bed.catalog.rows[name] = replace(bed.catalog.rows[blob(1)], blob=name)
         told = asyncio.Event()
 
         def report(values: dict[str, Any]) -> None:
@@ -407,7 +409,8 @@ def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
         await asyncio.gather(task, return_exceptions=True)
 
     bed.run(work())
-    assert bed.reports[0]["damaged"] == [blob(1).hex()]
+    assert bed.reports[0]["damaged"][0] == blob(1).hex()
+    assert bed.reports[0]["damaged_blobs"] == 1199
 
 
 def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
