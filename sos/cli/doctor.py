@@ -222,6 +222,12 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 what=f"{name} at {row['address']} {how} ({rest})",
                 do=_bring_back(row, status),
             )
+        elif row.get("leaving") and status["ready"] and _is_needed_for_blobs(row, rows):
+            yield Finding(
+                severity=Severity.BROKEN,
+                what=f"{name} is leaving, and too few of the others take a blob: new objects above 16 KiB get 503",
+                do=f"mend those; or take the removal back, and repeat it later: `sos member add {name}={row['address']}`",
+            )
         elif row.get("leaving"):
             yield Finding(
                 severity=Severity.AT_RISK,
@@ -242,6 +248,14 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
             what="there are two members: when either fails, nothing is read or written any more",
             do="add a third one: `sos member add NAME=HOST:PORT`",
         )
+
+
+def _is_needed_for_blobs(leaving: dict[str, Any], rows: list[dict[str, Any]]) -> bool:
+    """A member that is leaving counts for the size of the write quorum, and for no new blob (``MemberList.blob_quorum``)."""
+    staying = [row for row in rows if row["voter"] and row is not leaving]
+    able = sum(bool(row["reachable"]) and not _lacks_room(row) for row in staying)
+    majority = (len(staying) + 1) // 2 + 1
+    return able < min(majority, len(staying))
 
 
 def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
@@ -299,6 +313,14 @@ def _disk(row: dict[str, Any], *, own: dict[str, Any]) -> Iterator[Finding]:
             what=f"{row['name']} has a slow disk: {sync_ms:.0f} ms a sync; its own clients wait for it",
             do="find out what else uses that disk, or replace it; send clients to other nodes meanwhile",
         )
+    if not row["voter"] and _lacks_room(row):
+        yield Finding(
+            severity=Severity.AT_RISK,
+            what=f"{row['name']} is no member yet, and its disk is nearly full",
+            do="free space on that file system, or enlarge it. If its own files from before a `sos recover` take the room, deleting "
+            'objects does not help: docs/operations.md, "A lost majority", says when it may be emptied',
+        )
+        return
     if row.get("disk_full"):
         yield Finding(
             severity=Severity.BROKEN,

@@ -104,10 +104,12 @@ class Contacts:
                 f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was put back to an older state",
                 exit_code=EXIT_DAMAGE,
             )
+        self._look_for_later_members(names)
         self._look_for_older_majority(names)
         self._look_for_twin(names)
         known = [member.node for member in self._known_members()]
         self._transport.set_membership(members=known, removed=self.removed)
+        self._transport.is_serving = self.is_listed and self._follows_majority()
         self._dial()
         self._note_away(nodes)
 
@@ -170,6 +172,25 @@ class Contacts:
         """It runs on an older state of its disk, and hears so until it comes back as an empty member."""
         log.error("core.peer.forgot", peer=peer)
         self._transport.refuse_older(peer)
+
+    def _look_for_later_members(self, names: Set[str]) -> None:
+        """A disk may be put back to before its accusers were members; its list would make a second cluster. Raises: FatalStop."""
+        # Each refusal is judged once: a member that accused this node does not become a later one by its removal.
+        outlived_by, self._transport.outlived_by = self._transport.outlived_by, {}
+        later = [
+            name
+            for name, code in outlived_by.items()
+            if name not in names and (code is RefusalCode.OLD_BOOT or len(names) == 1)
+        ]
+        if not (later and self.is_listed):
+            return
+        why = f"{min(later)} became a member later, and serves without this node: its directory was put back to an older state"
+        if len(names) > 1:
+            raise FatalStop(why, exit_code=EXIT_DAMAGE)
+        raise FatalStop(
+            f"{why}. Move it away, and start this node with an empty one and `--join`",
+            exit_code=EXIT_REMOVED,
+        )
 
     def _look_for_older_majority(self, names: Set[str]) -> None:
         """Members that this node refuses as put back, and that stay all the same, serve without it. Raises: MajorityForgot."""

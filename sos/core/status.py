@@ -70,8 +70,9 @@ def all_warnings(member: Member, of_process: list[str]) -> list[str]:
 def _digest_warnings(differing: dict[NodeId, int]) -> list[str]:
     return [
         f"the catalogs of this node and {node.partition('@')[0]} differ at log index {index}, and may answer differently: start the "
-        "members that are away, then one that stands against a majority is made again; if there are only two, `sos member remove` "
-        "the one whose disk or memory you trust less, then `sos rejoin DIR --force` there, start it, `sos member add`"
+        "members that are away, then one that stands against a majority is made again; if there are only two, or two against two, "
+        "`sos member remove` one whose disk or memory you trust less, then `sos rejoin DIR --force` there, start it, `sos member add`. "
+        "Add or empty no node before: it would get a copy of one side's catalog, and decide for that"
         for node, index in differing.items()
     ]
 

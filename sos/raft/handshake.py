@@ -128,8 +128,9 @@ _TURNED: Final = {
 class Refusal:
     """A refusal as it travels.
 
-    ``detail``: the connection number that a stale dialer has to exceed, or the later one of two epochs. ``node``: who
-    refuses; "" if that is a release that does not tell.
+    ``detail``: the connection number that a stale dialer has to exceed, or the later one of two epochs; with ``OLD_BOOT``
+    and ``REMOVED`` 1 if the one who refuses serves, and so without the other. ``node``: who refuses; "" if that is a
+    release that does not tell.
     """
 
     code: RefusalCode

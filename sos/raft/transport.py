@@ -66,6 +66,7 @@ from sos.telemetry import Seldom, log
 
 _TICK_S: Final = PEER_PING_S / 2
 _STARTS_REFUSED: Final = 1 << 20  # of a peer that forgot what it had: more than any disk will see
+_OUTLIVED: Final = frozenset({RefusalCode.OLD_BOOT, RefusalCode.REMOVED})
 
 _STRANGERS_SHARE: Final = 8  # of the core's descriptors: a vote needs one, too
 _ACCEPTS_PER_TURN: Final = 4  # each has its descriptor before another one gives way
@@ -98,6 +99,9 @@ class NodeTransport:
         self.sought_by: Claim | None = None
         # Names that go on talking to another process with this identity.
         self.twin_seen_by: set[str] = set()
+        self.is_serving = False  # this node follows a majority: its core says so
+        # Names that serve without this node, and as what they refused it; its core empties this.
+        self.outlived_by: dict[str, RefusalCode] = {}
         self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
         self._key = key
         self._listener = Listener(
@@ -346,6 +350,8 @@ class NodeTransport:
         )
         if refusal is not None:
             self._look_at_epoch(refusal, claim.node)
+            if refusal.code in _OUTLIVED and claim.epoch == self.identity.epoch:
+                refusal = replace(refusal, detail=int(self.is_serving))
             return replace(refusal, node=self.identity.node)
         own_dial = self._claimed.get(claim.name)
         if connection.wanted is None and own_dial is not None:
@@ -365,6 +371,8 @@ class NodeTransport:
                 self._look_at_epoch(told, told.node)
             else:
                 told = replace(told, code=RefusalCode.OTHER_EPOCH)
+        if told.code in _OUTLIVED and told.detail:
+            self.outlived_by[told.node.partition("@")[0]] = told.code
         is_twin = refusal.node == self.identity.node  # which says nothing of who is the second
         return Ended(told.told_text, refusal=told.code, by_peer=not is_twin, detail=told.detail)
 

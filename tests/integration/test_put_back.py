@@ -196,3 +196,31 @@ def test_an_accused_member_goes_once_the_others_can_do_without_it(tmp_path: Path
         assert cluster.stop_node(leader) == 0
         put_ok(accuser, "later", b"x")
         assert get(node, "later").body == b"x"
+
+
+@pytest.mark.parametrize("was_removed", [False, True])
+def test_one_that_was_put_back_to_when_it_was_alone_ends(tmp_path: Path, was_removed: bool) -> None:
+    """P1: it knows none of those who accuse it, and is its own majority: it would be a second cluster."""
+    with Cluster(tmp_path / "nodes", count=1, environment=_BRIEF) as cluster:
+        _start(cluster)
+        (first,) = cluster.nodes
+        snapshots = _Snapshots(cluster, [first], tmp_path / "then")
+        others = [cluster.new_node(name, join=[first]) for name in ("n2", "n3")]
+        for node in others:
+            cluster.start_node(node)
+            member_done(first, "add", f"{node.name}={address_of(node)}")
+        _write(cluster)
+        cluster.wait_in_sync()
+        if was_removed:  # then nobody dials it
+            member_done(others[0], "remove", first.name)
+            first.origin = ("--join", address_of(others[0]), "--listen", address_of(first))
+        first.kill()
+        snapshots.put_back(first)
+
+        cluster.start_node(first)
+
+        process = first.process
+        assert process is not None
+        assert process.wait(timeout=30) == EXIT_REMOVED
+        first.process = None
+        assert get(others[0], "new0").body == b"new"

@@ -192,3 +192,19 @@ def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
         _accuse(accuser, old)
 
         assert cluster.world.wait_for(lambda: not old.is_up, 20.0)
+
+
+def test_an_accuser_that_was_removed_is_no_later_member(run: Run) -> None:
+    """What it said while it served would end one of the two that are left."""
+    _, accuser, old = run.roles()
+    before = old.node_id
+    accuser.kill_gateway(0)  # so the accused one is needed
+    _accuse(accuser, old)
+    run.cluster.world.run_for(0.9)
+    run.cluster.retire(accuser)
+
+    assert run.cluster.change({"action": "remove", "name": accuser.name})["state"] == "done"
+    run.cluster.world.run_for(5.0)
+
+    assert (old.is_up, old.node_id) == (True, before)
+    run.check_everywhere()

@@ -49,6 +49,13 @@ def _status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
     }
 
 
+def test_a_leaving_member_that_is_needed_for_blobs_is_to_be_taken_back() -> None:
+    leaving = _row("n3", leaving=True, in_sync=False, blobs_owed=None)
+    worst = diagnose(_status(_row("n1"), _row("n2", reachable=False), leaving))[0]
+    assert worst.severity is Severity.BROKEN
+    assert "`sos member add n3=10.0.0.3:7000`" in worst.do
+
+
 def test_members_that_come_and_go_are_told_as_that() -> None:
     """A third one that is being admitted is not to be added, and one that leaves is never compared again."""
     healing = _row("n3", voter=False, in_sync=False, blobs_owed=None)
@@ -248,3 +255,9 @@ def test_nobody_is_told_to_wait_for_copies_that_have_no_room() -> None:
 
     assert not [do for do in told if do.startswith("wait")]
     assert "make room on n2, then wait for the resync; stop no node meanwhile" in told
+
+
+def test_a_newcomer_without_room_breaks_nothing_and_no_object_is_to_be_deleted() -> None:
+    (finding,) = diagnose(_status(_row("n1"), _row("n2", voter=False, disk_low=True)))
+    assert finding.severity is Severity.AT_RISK
+    assert "delete objects" not in finding.do
