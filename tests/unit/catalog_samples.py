@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import cProfile
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
 from sos.catalog.answers import (
     Deleted,
@@ -75,6 +78,8 @@ from sos.catalog.model import (
     WriteCondition,
 )
 from sos.catalog.store import CatalogStore
+
+T = TypeVar("T")
 
 ROOT = AccessKeyId("ROOTKEY")
 MD5 = bytes(range(16))
@@ -522,3 +527,10 @@ def run(store: CatalogStore, log: Log, *commands: Command) -> list[Result]:
     (results,) = store.apply([log.entry(*commands)])
     assert results is not None
     return [decode_result(result) for result in results]
+
+
+def with_calls(work: Callable[[], T]) -> tuple[T, int]:
+    """Its result, and how many functions it called: a measure of work that no busy machine changes."""
+    with cProfile.Profile() as profile:
+        result = work()
+    return result, sum(entry.callcount for entry in profile.getstats())

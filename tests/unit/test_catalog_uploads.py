@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import cProfile
 import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -44,6 +43,7 @@ from tests.unit.catalog_samples import (
     inline_body,
     put,
     run,
+    with_calls,
 )
 
 NOW = 1_760_000_000_000
@@ -309,8 +309,22 @@ def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalo
     for _ in range(count):
         catalog.create()
 
-    with cProfile.Profile() as profile:
-        result = catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket"))
+    result, calls = with_calls(lambda: catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket")))
 
     assert result == Done()
-    assert sum(entry.callcount for entry in profile.getstats()) < 200 * count
+    assert calls < 200 * count
+
+
+def test_a_complete_that_is_refused_reads_no_more_parts_than_it_lists(catalog: Catalog) -> None:
+    """It can be sent again and again: 64 short ones for an upload of 10,000 parts held every core for four seconds."""
+    count, upload = 500, catalog.create()
+    for number in range(1, count + 1):
+        catalog.part(upload, number, None)
+
+    result, calls = with_calls(lambda: catalog.complete(upload, count, 2**16))
+
+    assert result == PartRefused(fault=PartFault.INVALID, number=2**16)
+    assert calls < 2 * count
+    assert isinstance(catalog.complete(upload, count), Stored)
+    with catalog.store.view() as view:
+        assert list(view.parts(upload)) == [count]

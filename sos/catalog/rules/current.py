@@ -99,6 +99,7 @@ class BucketChange:
         "_size_bytes",
         "_versions",
         "_view",
+        "_walks",
         "references",
     )
 
@@ -112,6 +113,7 @@ class BucketChange:
         # noncurrent versions that this command made or removed, by key and order
         self._added: dict[tuple[str, int], ObjectRecord] = {}
         self._gone: set[tuple[str, int]] = set()  # only looked up: its order differs between nodes
+        self._walks: dict[str, Iterator[ObjectRecord]] = {}  # see ``_newest_older``
         self._objects = 0
         self._versions = 0
         self._size_bytes = 0
@@ -255,7 +257,7 @@ class BucketChange:
 
     def _promote(self, key: str, removed: ObjectRecord) -> None:
         """The newest of the noncurrent versions takes the place of the current one that was removed."""
-        record = next(self._newest_older(key), None)
+        record = self._newest_older(key)
         if record is None:
             self._remove_row(key)
             return
@@ -284,13 +286,18 @@ class BucketChange:
         added = self._added.get((key, order))
         return added or self._view.older_version(self._bucket.bucket_id, key, order)
 
-    def _newest_older(self, key: str) -> Iterator[ObjectRecord]:
-        """What this command demoted is newer than all that was there before."""
+    def _newest_older(self, key: str) -> ObjectRecord | None:
+        """For the caller to take. What this command demoted is newer than all that was there before.
+
+        The walk over the stored ones goes on where it stood, for all before is gone: who empties a bucket names a
+        thousand versions of a key, the newest first.
+        """
         added = [record for (of, _), record in self._added.items() if of == key]
-        yield from sorted(added, key=lambda record: record.order, reverse=True)
-        for record in self._view.older_versions(self._bucket.bucket_id, key):
-            if (key, record.order) not in self._gone:
-                yield record
+        if added:
+            return max(added, key=lambda record: record.order)
+        if key not in self._walks:
+            self._walks[key] = self._view.older_versions(self._bucket.bucket_id, key)
+        return next((one for one in self._walks[key] if (key, one.order) not in self._gone), None)
 
     def _marker(self, modified_ms: int) -> ObjectRecord:
         return ObjectRecord(

@@ -62,7 +62,7 @@ from sos.checksum import (
     xxhash64,
     xxhash128,
 )
-from sos.limits import FINISHED_UPLOAD_MS, MULTIPART_BYTES_MAX, PART_BYTES_MIN
+from sos.limits import FINISHED_UPLOAD_MS, MULTIPART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX
 from sos.packing import pack
 
 _DEFAULT_ALGORITHM: Final = ChecksumAlgorithm.CRC64NVME
@@ -209,8 +209,8 @@ def decide_complete_upload(
         if finished is None or finished.result is None or finished.parts_digest != _digest(command):
             return Decision(Rejection.NO_SUCH_UPLOAD)
         return Decision(finished.result)
-    parts = view.parts(upload.upload)
-    assembled = assemble(upload, parts, command)
+    first = view.parts(upload.upload, limit=len(command.parts))  # as a rule, all
+    assembled = assemble(upload, _with_listed(view, first, command), command)
     if not isinstance(assembled, Assembled):
         return Decision(assembled)
     change = BucketChange(view, bucket, position)
@@ -254,6 +254,7 @@ def decide_complete_upload(
         result=result,
     )
     listed = {part.number for part in command.parts}
+    parts = first | view.parts(upload.upload, after=max(first))
     for number, part in parts.items():
         if number not in listed:
             change.references.release(part.blob)
@@ -263,6 +264,15 @@ def decide_complete_upload(
         FinishUpload(upload, finished),
     ]
     return Decision(result, change.writes(writes, uploads=-1))
+
+
+def _with_listed(
+    view: CatalogView, parts: dict[int, PartRecord], command: CompleteUpload
+) -> dict[int, PartRecord]:
+    """``parts`` and the others that are listed. Not all: a short list that is refused can be sent again and again."""
+    numbers = (one.number for one in command.parts if one.number <= PARTS_MAX)
+    others = (view.part(command.upload, number) for number in numbers if number not in parts)
+    return parts | {one.number: one for one in others if one is not None}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

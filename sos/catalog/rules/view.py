@@ -70,8 +70,8 @@ class CatalogView(Protocol):
 
     def part(self, upload: UploadId, number: int) -> PartRecord | None: ...
 
-    def parts(self, upload: UploadId) -> dict[int, PartRecord]:
-        """All parts by number, ascending: at most ``PARTS_MAX``."""
+    def parts(self, upload: UploadId, after: int = ..., limit: int = ...) -> dict[int, PartRecord]:
+        """Parts by number, ascending, from the first above ``after``; without both all, at most ``PARTS_MAX``."""
         ...
 
     def blob(self, blob: BlobId) -> BlobRecord | None:
