@@ -11,7 +11,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, ask_document, for_terminal
+from sos.admin.client import AdminRefused, AdminUnreachable, ask_document, for_terminal
 from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
@@ -80,7 +80,11 @@ def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) 
         if not has_root_secret(data):
             click.echo(_NOT_NAMED, err=True)
             return
-        objects = ask_document(admin, "GET", "/damaged", root_secret_key=root_secret(data))
+        try:
+            objects = ask_document(admin, "GET", "/damaged", root_secret_key=root_secret(data))
+        except (AdminRefused, AdminUnreachable) as error:  # all else is known, and worth showing
+            click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
+            return
     for row in rows:
         row["damaged_objects"] = objects.get(row["name"], [])
 

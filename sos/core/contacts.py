@@ -93,6 +93,8 @@ class Contacts:
         nodes = [NodeId(member.node) for member in self._raft.members.members]
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
+            # The list in force drops a member before the catalog calls it removed.
+            earlier = self.removed | {one.node for one in view.members()}
         if self._is_removed():
             raise Removed(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos rejoin "
@@ -104,7 +106,7 @@ class Contacts:
                 f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was put back to an older state",
                 exit_code=EXIT_DAMAGE,
             )
-        self._look_for_later_members(names)
+        self._look_for_later_members(names, earlier)
         self._look_for_older_majority(names)
         self._look_for_twin(names)
         known = [member.node for member in self._known_members()]
@@ -173,14 +175,18 @@ class Contacts:
         log.error("core.peer.forgot", peer=peer)
         self._transport.refuse_older(peer)
 
-    def _look_for_later_members(self, names: Set[str]) -> None:
-        """A disk may be put back to before its accusers were members; its list would make a second cluster. Raises: FatalStop."""
-        # Each refusal is judged once: a member that accused this node does not become a later one by its removal.
+    def _look_for_later_members(self, names: Set[str], earlier: Set[str]) -> None:
+        """A disk may be put back to before its accusers were members; its list would make a second cluster.
+
+        ``earlier``: nodes that were members. Raises: FatalStop.
+        """
         outlived_by, self._transport.outlived_by = self._transport.outlived_by, {}
         later = [
             name
-            for name, code in outlived_by.items()
-            if name not in names and (code is RefusalCode.OLD_BOOT or len(names) == 1)
+            for node, code in outlived_by.items()
+            if node not in earlier
+            and (name := node.partition("@")[0]) not in names
+            and (code is RefusalCode.OLD_BOOT or len(names) == 1)
         ]
         if not (later and self.is_listed):
             return

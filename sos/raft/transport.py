@@ -100,8 +100,8 @@ class NodeTransport:
         # Names that go on talking to another process with this identity.
         self.twin_seen_by: set[str] = set()
         self.is_serving = False  # this node follows a majority: its core says so
-        # Names that serve without this node, and as what they refused it; its core empties this.
-        self.outlived_by: dict[str, RefusalCode] = {}
+        # Nodes that serve without this node, and as what they refused it; its core empties this.
+        self.outlived_by: dict[NodeId, RefusalCode] = {}
         self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
         self._key = key
         self._listener = Listener(
@@ -372,7 +372,7 @@ class NodeTransport:
             else:
                 told = replace(told, code=RefusalCode.OTHER_EPOCH)
         if told.code in _OUTLIVED and told.detail:
-            self.outlived_by[told.node.partition("@")[0]] = told.code
+            self.outlived_by[told.node] = told.code
         is_twin = refusal.node == self.identity.node  # which says nothing of who is the second
         return Ended(told.told_text, refusal=told.code, by_peer=not is_twin, detail=told.detail)
 

@@ -7,7 +7,7 @@ catalog only saves time.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Set
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -35,8 +35,9 @@ _COMPARISON_BYTES: Final = 8
 _REST_S: Final = 0.001
 # Asked for at a time: the next one is there when the last blobs of one are slow.
 _BATCHES_MAX: Final = 2
-# Of owed blobs that no member holds, so many are tried each time; all of them by the full comparison, once an hour.
-_UNHELD_MAX: Final = 32
+# Of owed blobs that no member holds and that were tried before, so many are tried again; all by the full comparison.
+_AGAIN_MAX: Final = 32
+_REMEMBERED_MAX: Final = 100_000  # of them, for each member
 
 # Holders learn again how long their clients wait in peace (``courtesy``): the load may be another one by now.
 _CALM_EVERY_S: Final = 60.0
@@ -107,6 +108,24 @@ class _Progress:
             self.report(self.values())
 
 
+class _Unheld:
+    """Owed blobs that no member holds, in one pass: bad copies may make a good one, but thousands in vain would keep all else waiting."""
+
+    def __init__(self, tried_before: Set[BlobId]) -> None:
+        self.tried: set[BlobId] = set()
+        self._tried_before = tried_before
+        self._again = 0
+
+    def is_due(self, blob: BlobId) -> bool:
+        """Asked once for each."""
+        if len(self.tried) < _REMEMBERED_MAX:
+            self.tried.add(blob)
+        if blob not in self._tried_before:
+            return True
+        self._again += 1
+        return self._again <= _AGAIN_MAX
+
+
 class Resync:
     """Jobs of the leader's core: bring one member up to what the catalog names."""
 
@@ -128,6 +147,7 @@ class Resync:
         self._puller = puller
         self._self_id = self_id
         self._ids = ids
+        self._unheld: dict[NodeId, Set[BlobId]] = {}  # of each member's last pass
 
     async def run(self, node: NodeId, *, full: bool, report: Report) -> dict[str, Any]:
         """Compare in full, or go through the owed list. When it returns, this node's catalog shows what is missing.
@@ -145,7 +165,10 @@ class Resync:
         owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
         rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
         progress = _Progress(report, rows=rows, row_bytes=row_bytes, owed=owed if full else (0, 0))
-        missing = self._compare(found[0], last, progress) if full else self._owed(node, progress)
+        unheld = _Unheld(self._unheld.pop(node, frozenset()))
+        missing = (
+            self._compare(found[0], last, progress) if full else self._owed(node, progress, unheld)
+        )
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
                 slots, loop = asyncio.Semaphore(_BATCHES_MAX), asyncio.get_running_loop()
@@ -159,6 +182,8 @@ class Resync:
                     asking.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise _first(group_error) from group_error
+        if unheld.tried:
+            self._unheld[node] = unheld.tried
         # What the member reported is answered before it is visible, and the core acts on what it sees.
         await self._access.read(lambda _: None)
         return progress.values()
@@ -191,16 +216,15 @@ class Resync:
 
     # --- what is missing --------------------------------------------------------------------------
     async def _owed(
-        self, node: NodeId, progress: _Progress
+        self, node: NodeId, progress: _Progress, unheld: _Unheld
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
-        after, unheld = b"", 0
+        after = b""
         while True:
             page = self._access.peek(_owed_page(node, after))
             held = self._access.peek(partial(self._held, page))
             for owed in page:
                 progress.saw(owed.size_bytes, is_missing=True)
-                unheld += owed.blob not in held
-                if owed.blob in held or unheld <= _UNHELD_MAX:
+                if owed.blob in held or unheld.is_due(owed.blob):
                     yield owed.blob, owed.size_bytes
                 else:
                     progress.failed += 1

@@ -194,17 +194,24 @@ def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
         assert cluster.world.wait_for(lambda: not old.is_up, 20.0)
 
 
-def test_an_accuser_that_was_removed_is_no_later_member(run: Run) -> None:
-    """What it said while it served would end one of the two that are left."""
-    _, accuser, old = run.roles()
-    before = old.node_id
-    accuser.kill_gateway(0)  # so the accused one is needed
-    _accuse(accuser, old)
-    run.cluster.world.run_for(0.9)
-    run.cluster.retire(accuser)
+@pytest.mark.parametrize(("seed", "runs"), [(1, False), (11, True), (23, True), (24, True)])
+def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) -> None:
+    """Its word would end one of the two that are left: the list in force drops it before the catalog does."""
+    run = Run(PATHS["put"], seed)
+    cluster = run.cluster
+    with listening(cluster), closing(cluster):
+        run.begin()
+        run.until(cluster.is_whole)
+        _, accuser, old = run.roles()
+        before = old.node_id
+        cluster.watch.is_static = False
+        accuser.kill_gateway(0)  # so the accused one is needed
+        _accuse(accuser, old)
+        cluster.world.run_for(0.3 + seed * 0.05 if runs else 0.9)
+        if not runs:
+            cluster.retire(accuser)
 
-    assert run.cluster.change({"action": "remove", "name": accuser.name})["state"] == "done"
-    run.cluster.world.run_for(5.0)
+        said = cluster.change({"action": "remove", "name": accuser.name}, 30.0)
+        cluster.world.run_for(5.0)
 
-    assert (old.is_up, old.node_id) == (True, before)
-    run.check_everywhere()
+        assert (said["state"], old.is_up, old.node_id) == ("done", True, before)

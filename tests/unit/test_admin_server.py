@@ -228,6 +228,13 @@ def test_no_object_is_named_without_the_root_secret_key() -> None:
     assert node.answer(Request(method="GET", path="/damaged", headers={}, body=b"")).status == 403
 
 
+def test_a_wrong_secret_costs_only_the_names_of_a_scrub() -> None:
+    result = _command(Node().serve, "scrub --json", secret="of another cluster")
+
+    assert json.loads(result.stdout)["nodes"][0]["damaged_blobs"] == 1
+    assert "damaged objects could not be asked for" in result.stderr
+
+
 @pytest.mark.parametrize(
     "words", ["status", "doctor", "scrub", "member list", "member remove n1", "key revoke SOSX"]
 )

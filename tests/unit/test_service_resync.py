@@ -682,14 +682,18 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
     bed, count = Bed(), 2 * RESYNC_BATCH_BLOBS
     bed.catalog.name(*range(1, count + 1), holders=())
     bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
-    bed.catalog.name(count + 1)
 
-    values = bed.run(full=False)
+    async def tried(*, full: bool) -> int:
+        bed.peers.requests.clear()
+        values = await bed.resync.run(N2, full=full, report=bed.progress.append)
+        assert values["failed"] == count
+        return sum(bed.peers.requests)
 
-    assert (values["failed"], bed.disk.pulled) == (count, [blob(count + 1)])
-    assert sum(bed.peers.requests) < 100
+    async def passes() -> None:
+        assert await tried(full=False) == count  # bad copies may make a good one
+        bed.catalog.name(count + 1)
+        assert await tried(full=False) < 100
+        assert bed.disk.pulled == [blob(count + 1)]
+        assert await tried(full=True) == count
 
-    # A comparison tries all: bad copies may make a good one.
-    bed.peers.requests.clear()
-    bed.run(full=True)
-    assert sum(bed.peers.requests) == count
+    asyncio.run(passes())
