@@ -15,6 +15,7 @@ import os
 import shutil
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, Protocol, cast
@@ -23,6 +24,7 @@ import lmdb
 
 from sos.disk import is_no_space, write_all
 from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, Shortage, SosError, Unavailable
+from sos.limits import COPY_SYNC_BYTES
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -109,6 +111,7 @@ MAP_BYTES: Final = 1 << 40
 READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
+_LOOK_S: Final = 0.02  # at how far a copy has grown
 _LAST_PAGE: Final = slice(136, 144)  # of a meta page: ``MDB_meta.mm_last_pg`` in mdb.c
 INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
 COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
@@ -205,7 +208,14 @@ def copy_environment(environment: Environment, file: Path) -> None:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     descriptor = os.open(file, flags, 0o600)
     try:
-        environment.copyfd(descriptor, compact=True)
+        with ThreadPoolExecutor(1) as pool:
+            copying = pool.submit(environment.copyfd, descriptor, compact=True)
+            synced = 0
+            while wait((copying,), _LOOK_S).not_done:
+                if (size := os.fstat(descriptor).st_size) - synced >= COPY_SYNC_BYTES:
+                    os.fdatasync(descriptor)
+                    synced = size
+            copying.result()
         os.fsync(descriptor)
     except LmdbError as error:
         _raise_numbered(error, file, errno.EIO)

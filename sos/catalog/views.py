@@ -520,25 +520,31 @@ class View(RowReader):
                 unseal(*row)
 
     def objects_of(
-        self, bucket_id: int, blobs: Set[BlobId | UploadId], after: str, limit: int
-    ) -> tuple[list[tuple[str, VersionNumber]], str | None]:
-        """Of the first ``limit`` keys greater than ``after`` the versions whose bytes are one of ``blobs``, or the
-        parts of one of these uploads; the last key looked at, None behind the end."""
+        self, bucket_id: int, blobs: Set[BlobId | UploadId], after: tuple[str, int], limit: int
+    ) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
+        """Of the first ``limit`` versions behind ``after`` those whose bytes are one of ``blobs``, or the parts of one of
+        these uploads; key and order of the last one looked at, None behind the end. The start is ``("", 0)``."""
         found = []
-        target = after.encode() + b"\x00" if after else b""
-        rows = rows_from(self._transaction, bucket_id, target)
-        for number, (key, row_key, value) in enumerate(rows, 1):
-            name = key.decode()
-            record = records.decode_object(row_key, value)
-            versions = self.older_versions(bucket_id, name) if record.older else ()
-            found += [
-                (name, one.version)
-                for one in (record, *versions)
-                if {one.blob, one.manifest} & blobs
-            ]
+        for number, (key, record) in enumerate(self._versions_behind(bucket_id, *after), 1):
+            if record.blob in blobs or record.manifest in blobs:
+                found.append((key, record.version))
             if number == limit:
-                return found, name
+                return found, (key, record.order)
         return found, None
+
+    def _versions_behind(
+        self, bucket_id: int, after: str, order: int
+    ) -> Iterator[tuple[str, ObjectRecord]]:
+        """By key, the newest first."""
+        for key, row_key, value in rows_from(self._transaction, bucket_id, after.encode()):
+            name, current = key.decode(), records.decode_object(row_key, value)
+            if name != after or current.order < order:
+                yield name, current
+            if current.older:
+                table = keys.version_prefix(bucket_id, key)
+                start = _past(keys.version_key(bucket_id, key, order)) if name == after else table
+                for row in self._rows(table, start):
+                    yield name, records.decode_object(*row)
 
     def uploads_with(
         self, blobs: Set[BlobId], after: bytes, limit: int

@@ -151,7 +151,7 @@ def preflight_headers(
     for rule in rules:
         if method not in rule.methods or not _matches_any(rule.origins, origin):
             continue
-        if all(_matches_any(rule.headers, name, fold=True) for name in names):
+        if _allows_all(rule.headers, names):
             headers = _origin_headers(rule, origin)
             if names:
                 headers.append(("Access-Control-Allow-Headers", ", ".join(names)))
@@ -181,8 +181,26 @@ def _origin_headers(rule: CorsRule, origin: str) -> Headers:
     return headers
 
 
-def _matches_any(patterns: Sequence[str], text: str, *, fold: bool = False) -> bool:
-    return any(_matches(pattern.lower() if fold else pattern, text) for pattern in patterns)
+def _allows_all(patterns: Sequence[str], names: Sequence[str]) -> bool:
+    """Whether a pattern matches each of ``names``, which are in lower case. Looked up: there may be thousands of patterns."""
+    whole: set[str] = set()
+    around: dict[str, list[str]] = {}  # what stands behind the star, by what stands before it
+    for pattern in patterns:
+        before, star, after = pattern.lower().partition("*")
+        if star:
+            around.setdefault(before, []).append(after)
+        else:
+            whole.add(before)
+    ends = {before: tuple(afters) for before, afters in around.items()}
+    lengths = set(map(len, ends))
+    return all(
+        name in whole or any(name.endswith(ends.get(name[:at], ()), at) for at in lengths)
+        for name in names
+    )
+
+
+def _matches_any(patterns: Sequence[str], text: str) -> bool:
+    return any(_matches(pattern, text) for pattern in patterns)
 
 
 def _matches(pattern: str, text: str) -> bool:

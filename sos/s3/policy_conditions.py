@@ -9,7 +9,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import Final
@@ -179,6 +179,8 @@ class Condition:
     when_absent: bool
     narrows: bool
     of_all: bool = False
+    # The last value and its answer: all keys of a DeleteObjects come with the same.
+    _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def holds(self, context: Mapping[str, str]) -> bool:
         """Whether a request meets it: any of the values, or with a negated operator none of them."""
@@ -190,7 +192,12 @@ class Condition:
         return (all if self.of_all else any)(map(self._meets, value.split(SEPARATOR)))
 
     def _meets(self, value: str) -> bool:
-        return any(test(value) for test in self.tests) is not self.is_negated
+        meets = self._last.get(value)
+        if meets is None:
+            meets = any(test(value) for test in self.tests) is not self.is_negated
+            self._last.clear()
+            self._last[value] = meets
+        return meets
 
 
 # --- operators ------------------------------------------------------------------------------------

@@ -70,11 +70,12 @@ class Damaged:
             return
         found: list[str] = []
         uploads = await self._find_uploads(wanted) if wanted else set()
+        sought = wanted | uploads
         for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
-            after: str | None = ""
+            after: tuple[str, int] | None = ("", 0)
             while after is not None:
                 versions, after = self._access.peek(
-                    partial(_objects, bucket.bucket_id, wanted | uploads, after)
+                    partial(_objects, bucket.bucket_id, sought, after)
                 )
                 found += [self._tell(bucket, key, version) for key, version in versions]
                 await asyncio.sleep(0)  # requests go first
@@ -106,8 +107,8 @@ class Damaged:
 
 
 def _objects(
-    bucket_id: int, wanted: frozenset[BlobId | UploadId], after: str, view: View
-) -> tuple[list[tuple[str, VersionNumber]], str | None]:
+    bucket_id: int, wanted: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
+) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
     return view.objects_of(bucket_id, wanted, after, _PAGE)
 
 

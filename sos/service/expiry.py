@@ -12,15 +12,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sos.catalog.answers import Rejection, VersionPosition
 from sos.catalog.commands import DueUpload, DueVersion, Expire
-from sos.catalog.lifecycle import DAY_MS, is_due
+from sos.catalog.lifecycle import DAY_MS, LifecycleRule, is_due
 from sos.catalog.model import BucketSetting
 from sos.catalog.rules.current import lifecycle
 from sos.catalog.rules.expiry import EXPIRED_MAX
 from sos.telemetry import log
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from sos.catalog.answers import ListedObject
-    from sos.catalog.lifecycle import LifecycleRule, Rules
+    from sos.catalog.lifecycle import Rules
     from sos.catalog.model import BucketRecord, UploadId
     from sos.catalog.views import View
     from sos.clock import Clock
@@ -165,11 +167,11 @@ def _rule_of_current(
     """The place of the first rule that lets the current version go now."""
     if entry.is_marker and entry.older:
         return None
-    for at, rule in enumerate(rules):
-        expiry_ms = rule.marker_expiry_ms if entry.is_marker else rule.expiry_ms
-        if is_due(expiry_ms(entry.modified_ms), now_ms) and _covers(view, bucket, rule, entry):
-            return at
-    return None
+    expiry_ms = LifecycleRule.marker_expiry_ms if entry.is_marker else LifecycleRule.expiry_ms
+    due = (
+        at for at, rule in enumerate(rules) if is_due(expiry_ms(rule, entry.modified_ms), now_ms)
+    )
+    return _first_covering(view, bucket, rules, due, entry)
 
 
 def _rule_of_noncurrent(
@@ -181,21 +183,27 @@ def _rule_of_noncurrent(
     newer: int,
     now_ms: int,
 ) -> int | None:
-    for at, rule in enumerate(rules):
-        is_due_now = newer >= (rule.newer_noncurrent or 0) and is_due(
-            rule.noncurrent_expiry_ms(since_ms), now_ms
-        )
-        if is_due_now and _covers(view, bucket, rule, entry):
+    due = (
+        at
+        for at, rule in enumerate(rules)
+        if newer >= (rule.newer_noncurrent or 0)
+        and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
+    )
+    return _first_covering(view, bucket, rules, due, entry)
+
+
+def _first_covering(
+    view: View, bucket: BucketRecord, rules: Rules, due: Iterable[int], entry: ListedObject
+) -> int | None:
+    """Of the places ``due``. Listings do not show tags: only if a rule asks for some is the version itself read, and once."""
+    record = None
+    for at in due:
+        rule = rules[at]
+        if rule.tags and record is None:
+            record = view.version(bucket.bucket_id, entry.key, entry.version)
+        if rule.covers(entry.key, entry.size_bytes, () if record is None else record.tags):
             return at
     return None
-
-
-def _covers(view: View, bucket: BucketRecord, rule: LifecycleRule, entry: ListedObject) -> bool:
-    """Listings do not show tags: only a rule that asks for some looks at the version itself."""
-    if not rule.tags:
-        return rule.covers(entry.key, entry.size_bytes, ())
-    record = view.version(bucket.bucket_id, entry.key, entry.version)
-    return record is not None and rule.covers(entry.key, entry.size_bytes, record.tags)
 
 
 def _find_uploads(

@@ -28,6 +28,7 @@ from sos.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     BLOCK_BYTES,
+    COPY_SYNC_BYTES,
     MIB,
     SNAPSHOT_COPIES_MAX,
     SNAPSHOT_KEPT_S,
@@ -248,6 +249,8 @@ class SnapshotFetcher:
                             asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
+                        if offset % COPY_SYNC_BYTES < len(piece):
+                            await to_its_end(asyncio.to_thread(os.fdatasync, descriptor))
                         hit("resync.catalog.half")
             except NotHere as error:
                 raise Unavailable("the peer no longer has the copy") from error

@@ -8,13 +8,17 @@ from unittest.mock import create_autospec
 
 import pytest
 
+from sos.clock import ManualClock
 from sos.s3 import cors, form
 from sos.s3.connection import Connection
 from sos.s3.errors import MalformedXML, SignatureDoesNotMatch
 from sos.s3.multipart_xml import parse_complete
+from sos.s3.policy_conditions import parse_conditions
 from sos.s3.sigv4 import _parse_signed_headers
+from sos.s3.turns import Turns
 from sos.s3.wire import TransferDecoder, WireError
 from sos.s3.xml import parse_delete, render_error
+from tests.unit.catalog_samples import with_calls
 
 
 def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list[None]:
@@ -107,6 +111,22 @@ def test_a_preflight_does_not_cost_rules_times_names(
     assert len(calls) <= 100
 
 
+@pytest.mark.parametrize("shape", ["H{}", "H{}*", "*H{}"])
+def test_a_preflight_does_not_cost_allowed_headers_times_names(shape: str) -> None:
+    """25,000 and 256 held a gateway for 2 s."""
+    headers = (*map(shape.format, range(500)), "X*x")
+    rules = [cors.CorsRule(origins=("*",), methods=("GET",), headers=headers)]
+
+    def allows(names: str) -> bool:
+        return bool(cors.preflight_headers(rules, origin="o", method="GET", requested=names))
+
+    is_allowed, calls = with_calls(lambda: allows(",".join(f"x{at}x" for at in range(200))))
+
+    assert is_allowed
+    assert calls < 20_000
+    assert [allows(name) for name in ("h7", "xx", "x", "h")] == [True, True, False, False]
+
+
 def test_no_tree_is_built_of_more_elements_than_a_request_can_have() -> None:
     """Two million cost 2 s and 240 MiB. The largest of each kind is still read."""
     entry = b"<Object><Key>k</Key><VersionId>null</VersionId><ETag>e</ETag></Object>"
@@ -134,3 +154,35 @@ def test_nor_of_nodes_that_show_no_bracket(declaration: bytes, filling: bytes) -
     entry = b"<Object><Key>k</Key></Object>"
     with pytest.raises(MalformedXML):
         parse_delete(declaration + b"<Delete>" + entry + filling * 1000 + b"</Delete>")
+
+
+def test_a_list_of_addresses_is_searched_once_for_all_keys() -> None:
+    """Each key of a DeleteObjects is held against the whole policy: 500 networks held a gateway for five seconds."""
+    networks = [f"10.0.{number}.0/24" for number in range(200)]
+    (condition,) = parse_conditions({"IpAddress": {"aws:SourceIp": networks}})
+    outside, inside = {"aws:sourceip": "10.1.0.1"}, {"aws:sourceip": "10.0.9.1"}
+
+    _, first = with_calls(lambda: condition.holds(outside))
+    _, again = with_calls(lambda: condition.holds(outside))
+
+    assert again * 50 < first
+    assert [condition.holds(one) for one in (inside, outside, inside)] == [True, False, True]
+
+
+def test_steps_that_take_long_leave_the_loop_to_others() -> None:
+    """As the keys of a DeleteObjects under 700 resources, which held a gateway for most of a second."""
+    clock, steps = ManualClock(), list[str]()
+
+    async def work(name: str) -> None:
+        turns = Turns(clock)
+        for _ in range(4):
+            steps.append(name)
+            clock.advance(0.003)
+            await turns.go_on()
+
+    async def both() -> None:
+        await asyncio.gather(work("a"), work("b"))
+
+    asyncio.run(both())
+
+    assert "".join(steps) == "aabbaabb"

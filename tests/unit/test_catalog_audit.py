@@ -149,12 +149,12 @@ def test_rows_in_slices_and_objects_of_blobs(tmp_path: Path) -> None:
         assert bucket is not None
         wanted = frozenset({blob_id(2), blob_id(3)})
         found: list[str] = []
-        key: str | None = ""
+        key: tuple[str, int] | None = ("", 0)
         while key is not None:
             page, key = view.objects_of(bucket.bucket_id, wanted, key, 1)
             found += [name for name, _ in page]
         assert found == [LONG, "z"]
-        assert view.objects_of(bucket.bucket_id, frozenset({BlobId(bytes(16))}), "", 100) == (
+        assert view.objects_of(bucket.bucket_id, frozenset({BlobId(bytes(16))}), ("", 0), 100) == (
             [],
             None,
         )
@@ -205,7 +205,7 @@ def test_blobs_lead_to_older_versions_and_objects_in_parts(tmp_path: Path) -> No
         uploads, after = view.uploads_with(frozenset({blob_id(3)}), b"", 9)
         assert (uploads, after) == ({upload}, None)
         wanted: frozenset[BlobId | UploadId] = frozenset({blob_id(1), upload})
-        versions, last = view.objects_of(bucket.bucket_id, wanted, "", 9)
+        versions, last = view.objects_of(bucket.bucket_id, wanted, ("", 0), 9)
         assert ([key for key, _ in versions], last) == (["old", "parts"], None)
     store.close()
 

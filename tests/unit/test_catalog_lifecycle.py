@@ -43,7 +43,7 @@ from sos.clock import ManualClock
 from sos.service.access import CatalogAccess
 from sos.service.expiry import ExpiryWalk, _prefixes
 from tests.integration.s3_single import DirectLink, StoreViews
-from tests.unit.catalog_samples import ROOT, create_bucket, formation, put
+from tests.unit.catalog_samples import ROOT, create_bucket, formation, put, with_calls
 
 NOON = 1_760_011_200_000 // DAY_MS * DAY_MS + DAY_MS // 2
 
@@ -368,3 +368,17 @@ def test_prefixes_walk_every_key_once() -> None:
     )
     assert _prefixes(rules) == ["a/", "a0", "c"]
     assert _prefixes((*rules, rule())) == [""]
+
+
+def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:
+    """Once for each of twenty rules, every page held a gateway for 0.7 s."""
+    bed = Bed(tmp_path / "catalog")
+    for number in range(50):
+        bed.put(f"k{number}")
+    calls = []
+    for count in (1, 20):
+        bed.rules(*(rule(days=1, tags=(("t", str(at)),)) for at in range(count)))
+        calls.append(with_calls(lambda: bed.pass_days(3))[1])
+    bed.store.close()
+
+    assert calls[1] < 5 * calls[0]

@@ -8,7 +8,17 @@ from pathlib import Path
 from sos.catalog.commands import DeleteEntry, DeleteObjects, SetVersioning
 from sos.catalog.model import Stored, Versioning
 from sos.catalog.store import CatalogStore
-from tests.unit.catalog_samples import ROOT, Log, create_bucket, formation, put, run, with_calls
+from tests.unit.catalog_samples import (
+    ROOT,
+    Log,
+    blob_body,
+    blob_id,
+    create_bucket,
+    formation,
+    put,
+    run,
+    with_calls,
+)
 
 
 def test_versions_go_newest_first_without_a_step_for_each_pair(tmp_path: Path) -> None:
@@ -31,3 +41,23 @@ def test_versions_go_newest_first_without_a_step_for_each_pair(tmp_path: Path) -
     assert current is not None
     assert (current.version, current.older) == (oldest, 0)
     assert calls < 400 * count
+
+
+def test_the_search_for_damaged_objects_pauses_within_a_key(tmp_path: Path) -> None:
+    """50,000 versions of one key counted as one row of a page, and held a gateway for 0.7 s."""
+    log, wanted = Log(), frozenset(map(blob_id, range(13)))
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        enabled = SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED)
+        run(store, log, create_bucket(), enabled)
+        run(store, log, *(put(key, blob_body(at)) for at, key in enumerate("abbbbbbbbbccd")))
+        with store.view() as view:
+            bucket = view.bucket("bucket")
+            assert bucket is not None
+            whole, _ = view.objects_of(bucket.bucket_id, wanted, ("", 0), 100)
+            for limit in range(1, 6):
+                found, after = view.objects_of(bucket.bucket_id, wanted, ("", 0), limit)
+                while after is not None:
+                    page, after = view.objects_of(bucket.bucket_id, wanted, after, limit)
+                    assert len(page) <= limit
+                    found += page
+                assert (found, len(found)) == (whole, 13)

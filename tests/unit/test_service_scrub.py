@@ -86,8 +86,8 @@ class Catalog:
         return [_BUCKET]
 
     def objects_of(
-        self, bucket_id: int, blobs: frozenset[BlobId], after: str, limit: int
-    ) -> tuple[list[tuple[str, int]], str | None]:
+        self, bucket_id: int, blobs: frozenset[BlobId], after: tuple[str, int], limit: int
+    ) -> tuple[list[tuple[str, int]], None]:
         assert bucket_id == _BUCKET.bucket_id
         return [(f"object-{int.from_bytes(name)}", 0) for name in sorted(blobs)], None
 

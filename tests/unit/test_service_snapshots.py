@@ -25,7 +25,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
 from sos.clock import ManualClock, ManualIds
 from sos.errors import EXIT_DISK, FatalStop, Unavailable
-from sos.limits import SNAPSHOT_KEPT_S
+from sos.limits import COPY_SYNC_BYTES, SNAPSHOT_KEPT_S
 from sos.service import snapshots
 from sos.service.courtesy import Courtesy
 from sos.service.members import MemberAddresses
@@ -480,3 +480,25 @@ def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
         assert (await served.ask(FakeExchange(N2, _token(1)))).body == COPY
 
     asyncio.run(run())
+
+
+def test_a_copy_is_synced_while_it_is_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader's journal waited for a second behind one sync of 430 MiB, which cost an election."""
+    synced = threading.Event()
+    monkeypatch.setattr(os, "fdatasync", lambda _: synced.set())
+
+    def copyfd(descriptor: int, **_: object) -> None:
+        os.ftruncate(descriptor, COPY_SYNC_BYTES)
+        assert synced.wait(5)
+
+    copy_environment(cast(Any, SimpleNamespace(copyfd=copyfd)), tmp_path / "copy")
+
+
+def test_a_copy_is_synced_while_it_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    monkeypatch.setattr(snapshots, "COPY_SYNC_BYTES", 1_000_000)
+    monkeypatch.setattr(os, "fdatasync", lambda file: sizes.append(os.fstat(file).st_size))
+
+    asyncio.run(_fetcher(tmp_path, FakePeers()).fetch(N2))
+
+    assert sizes == [1_000_000, 2_000_000, 3_000_000]

@@ -23,6 +23,7 @@ from sos.s3.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX
 from sos.s3.policy_context import context_of_tags
 from sos.s3.refusals import Subject, s3_error_for
 from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging, render_tagging
+from sos.s3.turns import Turns
 from sos.s3.xml import parse_delete, render_copy_result, render_delete_result
 from sos.service.requests import CopyRequest, PutRequest, Target
 
@@ -189,11 +190,10 @@ class ObjectHandlers:
         self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
     ) -> Response:
         bucket = operation.bucket
-        admission = current_admission()
-        if any(admission.admitted(entry) is None for entry in request.entries):
+        if not all(await self._admitted(request, until_refused=True)):
             await self._owners.find(exchange, bucket)  # this node's own view may refuse nothing
         for _ in range(_DELETE_ATTEMPTS_MAX):
-            admitted = [admission.admitted(entry) for entry in request.entries]
+            admitted = await self._admitted(request)
             entries = tuple(self._with_version(entry) for entry in admitted if entry is not None)
             result: Result = DeletedMany()
             if entries:
@@ -207,6 +207,19 @@ class ObjectHandlers:
         decided = iter(result.outcomes)
         outcomes = [AccessDenied() if entry is None else next(decided) for entry in admitted]
         return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
+
+    async def _admitted(
+        self, request: DeleteRequest, *, until_refused: bool = False
+    ) -> list[DeleteEntry | None]:
+        """Each key as it may go. In turns, for a long policy takes milliseconds for each; all in one state of the bucket."""
+        admission, turns = current_admission(), Turns(self._clock)
+        admitted: list[DeleteEntry | None] = []
+        for entry in request.entries:
+            admitted.append(admission.admitted(entry))
+            if until_refused and admitted[-1] is None:
+                break
+            await turns.go_on()
+        return admitted
 
     def _with_version(self, entry: DeleteEntry) -> DeleteEntry:
         """An entry whose version id is one of ours names it by number; of another nothing can be deleted."""
