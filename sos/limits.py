@@ -67,7 +67,7 @@ RESYNC_LARGE_BYTES: Final = 256 * KIB  # a blob beyond this is one of those
 # Blobs asked for in one message: a kill repeats at most the unreported ones.
 RESYNC_BATCH_BLOBS: Final = 1024
 RESYNC_BATCH_BYTES: Final = 64 * MIB
-# A copy of the catalog is synced as it grows: the journal's syncs would wait behind one of all of it.
+# A copy of the catalog is synced when it has grown by this, or more: the journal's syncs would wait behind one of all of it.
 COPY_SYNC_BYTES: Final = 8 * MIB
 SNAPSHOT_KEPT_S: Final = 600.0  # an unread copy of the catalog is removed after this
 SNAPSHOT_COPIES_MAX: Final = 2

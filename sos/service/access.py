@@ -174,7 +174,7 @@ class CatalogAccess:
     async def _propose_admitted(self, admission: Admission, command: Command) -> Result:
         """Propose what was admitted; again, if who may do what was changed meanwhile and it still is."""
         if self.link.state.is_clock_off:
-            await self._check_goes_without_time(admission.bucket)
+            await self._check_goes_without_time(admission)
         if not admission.is_judged and (admission.needs_judge or admission.bucket in self._guarded):
             await self.check(_nothing)
         result = await self._watched("write", self.link.propose(admission.stamped(command)))
@@ -190,15 +190,20 @@ class CatalogAccess:
             result = await self.link.propose(admission.stamped(command))
         return result
 
-    async def _check_goes_without_time(self, name: str) -> None:
+    async def _check_goes_without_time(self, admission: Admission) -> None:
         """Raises: ClockOff, if a wrong date could cost a version in this bucket (decision 107); Unavailable, NotAllowed."""
 
         def goes_by_time(view: View) -> bool:
-            bucket = view.bucket(name)
+            bucket = view.bucket(admission.bucket)
             return bucket is not None and (has_lock(bucket) or bool(lifecycle(view, bucket)))
 
-        if await self.read(goes_by_time):
-            raise ClockOff("the clock of this node differs from that of others")
+        # Judged anew, what a handler decided in one state of the bucket would pass as decided in the next.
+        token = ADMISSION.set(None if admission.takes_steps else admission)
+        try:
+            if await self.read(goes_by_time):
+                raise ClockOff("the clock of this node differs from that of others")
+        finally:
+            ADMISSION.reset(token)
 
     async def check(self, query: Callable[[View], Rejection | None]) -> Rejection | None:
         """Why a write would be refused now; None: go on, apply decides.

@@ -147,7 +147,8 @@ class Resync:
         self._puller = puller
         self._self_id = self_id
         self._ids = ids
-        self._unheld: dict[NodeId, Set[BlobId]] = {}  # of each member's last pass
+        # Of each member's last whole pass through its owed list.
+        self._unheld: dict[NodeId, Set[BlobId]] = {}
 
     async def run(self, node: NodeId, *, full: bool, report: Report) -> dict[str, Any]:
         """Compare in full, or go through the owed list. When it returns, this node's catalog shows what is missing.
@@ -165,7 +166,7 @@ class Resync:
         owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
         rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
         progress = _Progress(report, rows=rows, row_bytes=row_bytes, owed=owed if full else (0, 0))
-        unheld = _Unheld(self._unheld.pop(node, frozenset()))
+        unheld = _Unheld(self._unheld.get(node, frozenset()))
         missing = (
             self._compare(found[0], last, progress) if full else self._owed(node, progress, unheld)
         )
@@ -182,7 +183,7 @@ class Resync:
                     asking.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise _first(group_error) from group_error
-        if unheld.tried:
+        if not full:
             self._unheld[node] = unheld.tried
         # What the member reported is answered before it is visible, and the core acts on what it sees.
         await self._access.read(lambda _: None)

@@ -128,17 +128,20 @@ REQUESTS: dict[str, Callable[[RawClient, str], RawResponse]] = {
 }
 
 
+@pytest.mark.parametrize("clock", ["right", "off"])
 @pytest.mark.parametrize("name", REQUESTS)
 def test_a_grant_is_taken_back_at_each_step(
-    endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, name: str
+    endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, name: str, clock: str
 ) -> None:
-    """The secret is neither shown, nor copied, nor overwritten, nor deleted (decision 47)."""
+    """The secret is neither shown, nor copied, nor overwritten, nor deleted (decision 47). A wrong clock adds a step."""
+    state = replace(endpoint.link.state, is_clock_off=clock == "off")
+    monkeypatch.setattr(endpoint.link, "state", state)
     intruder = Intruder(endpoint, monkeypatch)
     statuses = []
     with endpoint.client() as owner:
         guest = RawClient(endpoint.host, endpoint.port, GUEST)
         for step in itertools.count(1):
-            bucket = f"{name.replace(' ', '-')}-{step}"
+            bucket = f"{name.replace(' ', '-')}-{clock}-{step}"
             opened(owner, bucket)
             intruder.bucket, intruder.left = bucket, step
             answer = REQUESTS[name](guest, bucket)

@@ -695,5 +695,6 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
         assert await tried(full=False) < 100
         assert bed.disk.pulled == [blob(count + 1)]
         assert await tried(full=True) == count
+        assert await tried(full=False) < 100
 
     asyncio.run(passes())
