@@ -440,11 +440,9 @@ class CoreProcess:
             told += self._certificate.warnings()
         if self._member is not None:
             told += alone.warnings(self._config.node, self._member.raft.members)
-            raft = self._member.raft
-            # A leader records their list by itself, within a second.
-            if raft.is_recovering and raft.leader is None:
-                names = ", ".join(member.name for member in raft.members.members)
-                told.append(f"after `sos recover` the first election needs all survivors: {names}")
+        if self._member is not None and self._member.raft.is_recovering:
+            names = ", ".join(member.name for member in self._member.raft.members.members)
+            told.append(f"after `sos recover` the first election needs all survivors: {names}")
         return told
 
     async def scrape(self) -> bytes:

@@ -46,18 +46,11 @@ def _sos(*arguments: str) -> str:
 def _recover_alone(cluster: Cluster, node: TestNode) -> None:
     """A stopped node goes on alone. Nothing is missing then, also for who looks."""
     _sos("recover", str(node.data), "--only", node.name, "--yes")
-
-    def recorded() -> int:
-        return node.log_path.read_text().count('"core.recovered"')
-
-    before = recorded()
     cluster.start_node(node)
     cluster.wait_in_sync()
-    status = node.status()  # at once: there is a leader, but perhaps no new list in the log yet
-    assert status is not None
-    assert status["warnings"] == []
+    # Status tells of a recovery until the log has the survivors' list: a round or two after the election.
+    cluster.wait(lambda: (node.status() or {}).get("warnings") == [], "nothing is warned of")
     assert "nothing is wrong" in _sos("doctor", "--admin", f"127.0.0.1:{node.admin_port}")
-    cluster.wait(lambda: recorded() > before, "the survivors' list is in the log")
 
 
 def test_who_was_removed_disturbs_nobody_after_a_recover_on_it(tmp_path: Path) -> None:
