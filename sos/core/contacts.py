@@ -93,8 +93,6 @@ class Contacts:
         nodes = [NodeId(member.node) for member in self._raft.members.members]
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
-            # The list in force drops a member before the catalog calls it removed.
-            earlier = self.removed | {one.node for one in view.members()}
         if self._is_removed():
             raise Removed(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos rejoin "
@@ -106,7 +104,7 @@ class Contacts:
                 f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was put back to an older state",
                 exit_code=EXIT_DAMAGE,
             )
-        self._look_for_later_members(names, earlier)
+        self._look_for_later_members(names)
         self._look_for_older_majority(names)
         self._look_for_twin(names)
         known = [member.node for member in self._known_members()]
@@ -175,12 +173,17 @@ class Contacts:
         log.error("core.peer.forgot", peer=peer)
         self._transport.refuse_older(peer)
 
-    def _look_for_later_members(self, names: Set[str], earlier: Set[str]) -> None:
+    def _look_for_later_members(self, names: Set[str]) -> None:
         """A disk may be put back to before its accusers were members; its list would make a second cluster.
 
-        ``earlier``: nodes that were members. Raises: FatalStop.
+        Raises: FatalStop.
         """
         outlived_by, self._transport.outlived_by = self._transport.outlived_by, {}
+        if not (outlived_by and self.is_listed):
+            return
+        with self._store.view() as view:
+            # The list in force drops a member before the catalog calls it removed.
+            earlier = self.removed | {one.node for one in view.members()}
         later = [
             name
             for node, code in outlived_by.items()
@@ -188,7 +191,7 @@ class Contacts:
             and (name := node.partition("@")[0]) not in names
             and (code is RefusalCode.OLD_BOOT or len(names) == 1)
         ]
-        if not (later and self.is_listed):
+        if not later:
             return
         why = f"{min(later)} became a member later, and serves without this node: its directory was put back to an older state"
         if len(names) > 1:

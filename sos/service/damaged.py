@@ -54,7 +54,7 @@ class Damaged:
 
     def note(self, blob: BlobId, record: BlobRecord | None) -> None:
         """What the catalog says of ``blob`` now; None: nothing names it any more."""
-        if record is None or self._members.of(frozenset(record.holders)):
+        if record is None or self._members.has_any(record.holders):
             self._blobs.pop(blob, None)
         elif blob not in self._blobs and len(self._blobs) < _LISTED_MAX:
             self._blobs[blob] = None

@@ -51,3 +51,7 @@ class MemberAddresses:
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         """Of ``nodes`` those that can be asked: members, and learners that have copies and count for nothing yet."""
         return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)
+
+    def has_any(self, holders: Iterable[NodeId]) -> bool:
+        """Whether one of a blob's ``holders`` can be asked."""
+        return bool(self.of(frozenset(holders)))

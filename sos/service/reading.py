@@ -144,7 +144,7 @@ class ObjectReader:
     def is_lost(self, view: View, blob: BlobId | None) -> bool:
         """Whether no member has a good copy, as far as the catalog knows. For a blob in files, or None."""
         record = None if blob is None else view.blob(blob)
-        return record is not None and not self._members.of(frozenset(record.holders))
+        return record is not None and not self._members.has_any(record.holders)
 
     async def open(self, found: Found, start: int, stop: int) -> BlobStream | PartsStream:
         """The bytes ``[start, stop)`` of what is not in ``found``; the first block is verified when this returns.

@@ -184,6 +184,8 @@ class Resync:
         except ExceptionGroup as group_error:
             raise _first(group_error) from group_error
         if not full:
+            known = self._members.of(frozenset(self._unheld))
+            self._unheld = {one.node: self._unheld[one.node] for one in known}
             self._unheld[node] = unheld.tried
         # What the member reported is answered before it is visible, and the core acts on what it sees.
         await self._access.read(lambda _: None)
@@ -221,22 +223,22 @@ class Resync:
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
         after = b""
         while True:
-            page = self._access.peek(_owed_page(node, after))
-            held = self._access.peek(partial(self._held, page))
-            for owed in page:
+            page = self._access.peek(partial(self._owed_page, node, after))
+            for owed, is_held in page:
                 progress.saw(owed.size_bytes, is_missing=True)
-                if owed.blob in held or unheld.is_due(owed.blob):
+                if is_held or unheld.is_due(owed.blob):
                     yield owed.blob, owed.size_bytes
                 else:
                     progress.failed += 1
             if len(page) < ROWS:
                 return
-            after = page[-1].blob
+            after = owed.blob
             await asyncio.sleep(_REST_S)
 
-    def _held(self, page: list[OwedBlob], view: View) -> set[BlobId]:
-        """Those of which some member is listed with a good copy."""
-        return {one.blob for one in page if self._members.of(frozenset(view.holders(one.blob)))}
+    def _owed_page(self, node: NodeId, after: bytes, view: View) -> list[tuple[OwedBlob, bool]]:
+        """Each with whether some member is listed with a good copy."""
+        page = view.owed(node, after, ROWS)
+        return [(owed, self._members.has_any(view.holders(owed.blob))) for owed in page]
 
     async def _compare(
         self, member: PeerAddress, last: bytes, progress: _Progress
@@ -304,10 +306,6 @@ async def _batches(
                 batch, batch_bytes = {}, 0
     if batch:
         yield batch
-
-
-def _owed_page(node: NodeId, after: bytes) -> Callable[[View], list[OwedBlob]]:
-    return lambda view: view.owed(node, after, ROWS)
 
 
 def _named_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:

@@ -8,6 +8,7 @@ import resource
 import shutil
 import signal
 import ssl
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -45,70 +46,72 @@ def put(served: Path, pair: tuple[Path, Path]) -> None:
         (served / "new").rename(served / name)
 
 
-def _flags(served: Path) -> list[str]:
-    return [f"--s3-tls-cert={served}/certificate.pem", f"--s3-tls-key={served}/key.pem"]
+@pytest.fixture
+def cluster(tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]) -> Iterator[Cluster]:
+    """One node that serves the first pair."""
+    served, _ = pairs
+    flags = [f"--s3-tls-cert={served}/certificate.pem", f"--s3-tls-key={served}/key.pem"]
+    with Cluster(tmp_path / "cluster", count=1, flags=flags) as cluster:
+        cluster.start()
+        yield cluster
 
 
 def test_new_files_are_served_and_nothing_is_dropped(
-    tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]
+    cluster: Cluster, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
     """New handshakes see the new certificate; an open connection goes on; files that cannot be used change nothing."""
     served, (one, two) = pairs
-    with Cluster(tmp_path / "cluster", count=1, flags=_flags(served)) as cluster:
-        cluster.start()
-        (node,) = cluster.nodes
-        trusted = ssl.create_default_context(cafile=str(one[0]))
-        credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
-        first = certificate_of(node.s3_port)
-        assert first.split() == one[0].read_bytes().split()
-        with RawClient("127.0.0.1", node.s3_port, credentials, tls=trusted) as client:
-            assert client.request("PUT", "/bucket").status == 200
-            put(served, two)
-            until(
-                lambda: certificate_of(node.s3_port) != first,
-                "the new certificate is served",
-                deadline_s=15,
-            )
-            assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
-            assert client.request("PUT", "/bucket/k", body=b"x").status == 200
+    (node,) = cluster.nodes
+    trusted = ssl.create_default_context(cafile=str(one[0]))
+    credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+    first = certificate_of(node.s3_port)
+    assert first.split() == one[0].read_bytes().split()
+    with RawClient("127.0.0.1", node.s3_port, credentials, tls=trusted) as client:
+        assert client.request("PUT", "/bucket").status == 200
+        put(served, two)
+        until(
+            lambda: certificate_of(node.s3_port) != first,
+            "the new certificate is served",
+            deadline_s=15,
+        )
+        assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
+        assert client.request("PUT", "/bucket/k", body=b"x").status == 200
 
-            put(served, (one[0], two[1]))  # of different keys
-            until(
-                lambda: b"s3.tls.kept" in node.log_path.read_bytes(),
-                "what cannot be used is logged",
-                deadline_s=15,
-            )
-            assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
-            assert client.request("GET", "/bucket/k").body == b"x"
-            until(lambda: "mend these files" in str(node.status()), "a person is told", 15)
+        put(served, (one[0], two[1]))  # of different keys
+        until(
+            lambda: b"s3.tls.kept" in node.log_path.read_bytes(),
+            "what cannot be used is logged",
+            deadline_s=15,
+        )
+        assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
+        assert client.request("GET", "/bucket/k").body == b"x"
+        until(lambda: "mend these files" in str(node.status()), "a person is told", 15)
 
-            put(served, one)
-            until(
-                lambda: certificate_of(node.s3_port).split() == one[0].read_bytes().split(),
-                "a good pair is served again",
-                deadline_s=15,
-            )
-            assert client.request("GET", "/bucket/k").body == b"x"
+        put(served, one)
+        until(
+            lambda: certificate_of(node.s3_port).split() == one[0].read_bytes().split(),
+            "a good pair is served again",
+            deadline_s=15,
+        )
+        assert client.request("GET", "/bucket/k").body == b"x"
 
 
 def test_a_gateway_that_starts_during_a_renewal_waits(
-    tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]
+    cluster: Cluster, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
     """Scenario 90: it ended its node, and with it a vote. That it was killed is in the log, and counted."""
     served, (one, two) = pairs
-    with Cluster(tmp_path / "cluster", count=1, flags=_flags(served)) as cluster:
-        cluster.start()
-        (node,) = cluster.nodes
-        put(served, (one[0], two[1]))
+    (node,) = cluster.nodes
+    put(served, (one[0], two[1]))
 
-        os.kill(node.children()["gateway-0"], signal.SIGKILL)
+    os.kill(node.children()["gateway-0"], signal.SIGKILL)
 
-        until(lambda: "s3.tls.awaited" in node.log_path.read_text(), "the next one waits", 15)
-        assert "gateway 0 of n1 was killed" in node.log_path.read_text()
-        assert 'sos_gateways_lost_total{process="core"} 1.0' in node.admin("/metrics")[1]
-        put(served, two)
-        cluster.wait_ready()
-        assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
+    until(lambda: "s3.tls.awaited" in node.log_path.read_text(), "the next one waits", 15)
+    assert "gateway 0 of n1 was killed" in node.log_path.read_text()
+    assert 'sos_gateways_lost_total{process="core"} 1.0' in node.admin("/metrics")[1]
+    put(served, two)
+    cluster.wait_ready()
+    assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
 
 
 @pytest.mark.parametrize(("hours", "words"), [(18, None), (20, "ends at"), (25, "ended at")])

@@ -190,8 +190,7 @@ class ObjectHandlers:
         self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
     ) -> Response:
         bucket = operation.bucket
-        if not all(await self._admitted(request, until_refused=True)):
-            await self._owners.find(exchange, bucket)  # this node's own view may refuse nothing
+        await self._owners.find(exchange, bucket)  # without a barrier no key may be refused
         for _ in range(_DELETE_ATTEMPTS_MAX):
             admitted = await self._admitted(request)
             entries = tuple(self._with_version(entry) for entry in admitted if entry is not None)
@@ -208,16 +207,12 @@ class ObjectHandlers:
         outcomes = [AccessDenied() if entry is None else next(decided) for entry in admitted]
         return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
 
-    async def _admitted(
-        self, request: DeleteRequest, *, until_refused: bool = False
-    ) -> list[DeleteEntry | None]:
+    async def _admitted(self, request: DeleteRequest) -> list[DeleteEntry | None]:
         """Each key as it may go. In turns, for a long policy takes milliseconds for each; all in one state of the bucket."""
         admission, turns = current_admission(), Turns(self._clock)
         admitted: list[DeleteEntry | None] = []
         for entry in request.entries:
             admitted.append(admission.admitted(entry))
-            if until_refused and admitted[-1] is None:
-                break
             await turns.go_on()
         return admitted
 
