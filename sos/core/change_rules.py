@@ -354,7 +354,7 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
         )
     if removal.answer.state is ChangeState.WORKING:
         # The new one may have been there for long, and meant by mistake: then this only removes the old one.
-        left = _count(len(situation.members.members) - 1)
+        left = _count(sum(member is not old for member in situation.members.members))
         step = f"{change.new} is a member; without {change.name} there will be {left}: {removal.answer.step}"
         return replace(removal, answer=replace(removal.answer, step=step))
     return removal

@@ -531,6 +531,13 @@ def test_a_replacement_says_how_many_members_it_leaves() -> None:
     assert answer.reason == "n3 at 10.0.0.3:7000 is a member, n1 is none: 2 members"
 
 
+def test_who_heals_is_not_counted_off_twice_by_its_replacement() -> None:
+    """It is in no list: a person who reads of two members stops a change that leaves three."""
+    lost = (Removal(node=_node("n3"), leaving=False),)
+    healing = _situation("n1", "n2", "n4", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    assert "there will be 3 members" in judge(_replace("n3", "n4"), healing).answer.step
+
+
 def test_a_name_that_never_was_is_not_replaced() -> None:
     """A slip of the pen must not read as done while the member that was meant stays."""
     situation = _situation("n1", "n2", "n3", "n4")
