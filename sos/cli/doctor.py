@@ -28,6 +28,11 @@ _AWAY = ("not reachable", "it does not answer", "silent for", "connection lost",
 
 
 _REMOVED = "this node was removed"
+_TWO_CLUSTERS = (
+    "it serves all the same. If that lasts, there are two clusters, and each takes writes that the other never gets: removed "
+    "nodes run from backups, or after a `sos recover`. Do not run the command of the line: stop the side that is to give up what "
+    "it has, move its directories away, and start its nodes empty, with `--join` to the other"
+)
 
 _KEPT = (
     "start the other members: nothing else is to be done once they serve. If all of them serve and are in sync, "
@@ -90,8 +95,9 @@ def diagnose(status: dict[str, Any]) -> list[Finding]:
     if not status.get("is_member", True):
         return [_waits(status)]
     removed = [warning for warning in status.get("warnings", []) if _REMOVED in warning]
-    if removed:  # it ends in a moment, and knows nothing of the others any more
-        do = "run the command of the line when it has ended, if it is to come back"
+    if removed:  # without a leader it ends in a moment, and knows nothing of the others any more
+        ends = "run the command of the line when it has ended, if it is to come back"
+        do = _TWO_CLUSTERS if status["ready"] else ends
         return [Finding(severity=Severity.BROKEN, what=removed[0], do=do)]
     found = [*_cluster(status), *_members(status), *_copies(status), *_versions(status)]
     order = list(Severity)

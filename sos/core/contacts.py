@@ -197,7 +197,8 @@ class Contacts:
         if len(names) > 1:
             raise FatalStop(why, exit_code=EXIT_DAMAGE)
         raise FatalStop(
-            f"{why}. Move it away, and start this node with an empty one and `--join`",
+            f"{why}, or the others run from backups. If they do, stop them, and start this node as it is. Else move its "
+            "directory away, and start it with an empty one and `--join`",
             exit_code=EXIT_REMOVED,
         )
 

@@ -103,7 +103,7 @@ _TEXTS: Final[Mapping[RefusalCode, str]] = {
     "if it names this node, else `sos rejoin DIR`",
     RefusalCode.OTHER_EPOCH: "a `sos recover` went on with other nodes there than here, so each side is a cluster of its own: "
     "stop the side that is to give up what it has, move its directories away, and start its nodes empty, with `--join` to the other",
-    RefusalCode.REMOVED: "this incarnation was removed from the cluster",
+    RefusalCode.REMOVED: "a node answers there that was removed from the cluster: stop it",
     RefusalCode.OLD_BOOT: "its disk was put back to an older state: it has to come back as an empty member",
     RefusalCode.STALE_CONNECTION: "a newer connection is open",
     RefusalCode.CROSSING_CONNECTION: "both sides dialed at once",

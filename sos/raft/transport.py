@@ -363,8 +363,8 @@ class NodeTransport:
 
     def take_refusal(self, refusal: Refusal) -> Ended:
         if refusal.node in self._removed:  # its word counts for nothing here
-            why = "a node answers there that was removed from the cluster: stop it"
-            return Ended(why, refusal=RefusalCode.REMOVED)
+            removed = Refusal(code=RefusalCode.REMOVED)
+            return Ended(removed.text, refusal=removed.code)
         told = refusal.turned
         if told.code is RefusalCode.NEW_EPOCH and told.detail:  # an early release does not tell it
             if self.is_left_behind(told.detail, told.node):

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from sos.catalog.model import AccessKeyId
+from sos.cli.doctor import Finding, diagnose
 from sos.gateway import UseCases
 from sos.settings import parse_address
 from tests.crash.calls import PATHS, Run
@@ -215,3 +216,81 @@ def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) ->
         cluster.world.run_for(5.0)
 
         assert (said["state"], old.is_up, old.node_id) == ("done", True, before)
+
+
+def _restore_removed(cluster: Cluster) -> tuple[Machine, list[Machine]]:
+    """The only member, stopped, and two that it removed: they serve from backups of the time before."""
+    only, removed = _begin(cluster)
+    cluster.watch.is_static = False
+    backups = []
+    for one in removed:
+        one.kill()
+        backups.append(one.disk.clone())
+        shutil.copytree(one.config.node.data, cluster.home / f"{one.name}.backup")
+        one.start()
+    assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
+    for one in removed:
+        assert cluster.change({"action": "remove", "name": one.name})["state"] == "done"
+    only.kill()
+    only.config = cluster.config_at(only.name, only.config.node.listen.host)
+    for one, backup in zip(removed, backups, strict=True):
+        one.wipe()
+        shutil.rmtree(one.config.node.data)
+        shutil.move(cluster.home / f"{one.name}.backup", one.config.node.data)
+        one.disk = backup
+        one.start()
+    assert cluster.world.wait_for(lambda: len(cluster.serving()) == 2, _PATIENCE_S)
+    return only, removed
+
+
+def _doctor(cluster: Cluster, machine: Machine) -> list[Finding]:
+    core, found = machine.core, []
+    assert core is not None
+
+    async def ask() -> None:
+        found.append(diagnose(await core.status()))
+
+    core.loop.call_soon(lambda: core.loop.create_task(ask()))
+    assert cluster.world.wait_for(lambda: bool(found), _PATIENCE_S)
+    return found[0]
+
+
+def test_removed_members_that_serve_from_backups_are_told_as_a_second_cluster() -> None:
+    """Neither side ends, so nobody is to wait for that; and it is not the only member that was removed."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        only, removed = _restore_removed(cluster)
+
+        only.start()
+        cluster.world.run_for(10.0)
+
+        assert len(cluster.serving()) == 3
+        for one in removed:
+            assert "two clusters" in _doctor(cluster, one)[0].do
+        told = [finding.what.partition(": ")[2] for finding in _doctor(cluster, only)]
+        assert told == 2 * ["a node answers there that was removed from the cluster: stop it"]
+
+
+def test_the_only_member_that_ends_for_later_ones_is_not_called_the_older_for_certain() -> None:
+    """Those who refuse it may stem from backups: then it has the only copy of what it acknowledged since."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        only, (first, _) = _restore_removed(cluster)
+        cluster.add("n4", "10.0.0.4").start()
+        change = {"action": "replace", "name": only.name, "new": "n4", "address": "10.0.0.4:9300"}
+        assert cluster.change(change)["state"] == "done"
+        first.wipe()
+        first.start()
+        assert cluster.world.wait_for(lambda: len(cluster.serving()) == 3, _PATIENCE_S)
+        cluster.world.run_for(15.0)
+
+        only.start()
+
+        assert cluster.world.wait_for(lambda: not only.is_up, _PATIENCE_S)
+        said = str(cluster.watch.violations[-1])
+        assert f"{only.name} ended with 77" in said
+        assert "or the others run from backups" in said
+        for one in cluster.machines.values():
+            one.kill()
+        only.start()
+        assert cluster.world.wait_for(lambda: len(cluster.serving()) == 1, _PATIENCE_S)
