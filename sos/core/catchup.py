@@ -62,6 +62,7 @@ class _Care:
     compared_doubt: int = 0
     compared_listed: bool = True
     owed_since: float | None = None
+    failed: int = 0  # of the blobs that it owes: so many could not be had by the last job
     job_id: int | None = None
     job_compares: bool = False
     job_doubt: int = 0  # the member's when the job began
@@ -78,6 +79,7 @@ class _Care:
     def note_owed(self, member: MemberView, now: float, commit_index: int) -> None:
         """Under steady writes a member that is a little late always owes some blob, and none for long."""
         self.looks.append((now, commit_index))
+        self.failed = min(self.failed, member.blobs_owed)
         if member.blobs_owed == 0 or member.owes_only_lost:
             self.owed_since = None
         elif self.owed_since is None:
@@ -167,6 +169,8 @@ class CatchUp:
             for other in self._care.values()
         )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
+        # Once for what was lost since: bad copies may make a good one.
+        owes |= member.owes_only_lost and member.blobs_owed > care.failed
         rest_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
         rests = member.is_disk_low and now - care.ended < rest_s
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
@@ -182,7 +186,7 @@ class CatchUp:
             if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
                 care.compared_listed = is_listed
-            failed = values.get("failed", 0) if is_done else 0
+            failed = care.failed = values.get("failed", 0) if is_done else 0
             if failed:
                 care.owed_since = float("-inf")  # no write that is still under way
                 care.looks.clear()
@@ -222,7 +226,7 @@ class CatchUp:
         """Applied up to date, compared in full since it connected, and nothing that anybody has owed for more than 5 s."""
         if not self.is_compared(member) or not member.is_up_to_date:
             return False
-        owed_since = self._care[member.node].owed_since
+        owed_since = None if member.owes_only_lost else self._care[member.node].owed_since
         return owed_since is None or self._clock.monotonic() - owed_since <= _IN_SYNC_OWED_S
 
     def resync(self, node: NodeId) -> dict[str, Any] | None:

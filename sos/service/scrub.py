@@ -21,6 +21,7 @@ from sos.catalog.model import BlobId, BlobRecord
 from sos.errors import Corruption, DiskFull, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
+    MIB,
     SCRUB_FILE_BYTES_MIN,
     SCRUB_PARALLEL,
     SCRUB_PERIOD_S,
@@ -48,6 +49,8 @@ _LOOK_S: Final = 5.0
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
 _SETTLE_S: Final = 0.25
+_MENDING_BEGINS_S: Final = 5.0  # the leader has each member try it at once, two at a time
+_MENDING_BYTES_S: Final = 10 * MIB
 _RETRY_S: Final = 60.0
 _SAVE_S: Final = 10.0  # what a restart reads again at most, at the pace
 
@@ -361,16 +364,26 @@ class Scrub:
     # --- what becomes of it -----------------------------------------------------------------------
     async def _wait_repaired(self) -> None:
         """Until every find is made again, forgotten, or known to be damaged everywhere; not for ever."""
-        end = self._clock.monotonic() + self._repair_s_max
+        hoped_at = self._clock.monotonic()  # when some find had a good copy last
+        end = hoped_at + self._repair_s_max
         while True:
             await self._settle()
+            now = self._clock.monotonic()
             if all(blob in self._damaged for blob in self._open):
-                await self._damaged.find_names(anew=True)
-                return
-            if self._clock.monotonic() >= end:
+                if now >= min(hoped_at + self._mending_s(), end):
+                    await self._damaged.find_names(anew=True)
+                    return
+            elif now >= end:
                 log.error("scrub.unrepaired", blobs=len(self._open))
                 return
+            else:
+                hoped_at = now
             await asyncio.sleep(_SETTLE_S)
+
+    def _mending_s(self) -> float:
+        """How long a resync may take to put the open finds together from bad copies."""
+        size_bytes = sum(one.size_bytes for one in self._open.values())
+        return _MENDING_BEGINS_S + size_bytes / _MENDING_BYTES_S if self._open else 0.0
 
     async def _settle(self) -> None:
         """Look what became of each find, and of what had no copy left."""

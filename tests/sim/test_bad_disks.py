@@ -115,6 +115,22 @@ def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
     assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
 
 
+def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> None:
+    """P7: each member has another bad block. `sos scrub --now` ended with the advice to delete the object."""
+    name = _store(run, "key", 3 * MIB).removeprefix(run.machine.blobs)
+    machines = list(run.cluster.machines.values())
+    for block, machine in enumerate(machines):
+        machine.disk.flip_bit(machine.blobs + name, 8 * MIB * block)
+    scrubs = [machine.member.scrubs for machine in machines if machine.member is not None]
+    assert run.machine.member is not None
+
+    run.machine.loops()[0].call_soon(run.machine.member.scrubs.start_now)
+
+    run.until(lambda: all(one.own()["request"] and one.own()["is_done"] for one in scrubs))
+    told = [(one.own()["repaired"], one.own()["damaged_blobs"]) for one in scrubs]
+    assert told == 3 * [(1, 0)]
+
+
 def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
     """Scenario 49: no object has it yet, and it stays listed until somebody aborts that upload."""
     target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)

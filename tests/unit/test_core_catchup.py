@@ -191,6 +191,22 @@ def test_blobs_that_nobody_has_are_nothing_to_wait_for() -> None:
     assert bed.started[-1] == {"node": N2, "full": False}
 
 
+def test_what_was_lost_is_asked_for_once_and_its_member_stays_in_sync() -> None:
+    """Bad copies may make a good one: that waited for the comparison of the next hour."""
+    bed = Bed()
+    bed.update(BACK)
+    bed.ends[0](True, {"failed": 0})
+
+    for count in (1, 2):
+        lost = replace(BACK, blobs_owed=count, owes_only_lost=True)
+        bed.update(lost)
+        bed.ends[count](True, {"failed": count})
+        assert bed.care.is_in_sync(lost)
+        bed.update(lost, after_s=100)
+
+        assert bed.started[1:] == count * [{"node": N2, "full": False}]
+
+
 def test_every_hour_a_member_is_compared_again_and_stays_in_sync_meanwhile() -> None:
     """Files that went while nobody read them are found without an event."""
     bed = Bed()

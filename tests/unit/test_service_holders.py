@@ -14,29 +14,17 @@ from sos.blob.peer_errors import PeerUnreachable
 from sos.blob.wire import Status
 from sos.catalog.model import BlobId, NodeId
 from sos.errors import Unavailable
-from sos.link.protocol import MemberState, NodeState
+from sos.link.protocol import NodeState
 from sos.service.holders import ROUTE, HolderNotices
 from sos.service.members import MemberAddresses
 from sos.telemetry import Metrics
+from tests.unit.member_samples import member
 
 SELF, OTHER, GONE = NodeId("n1@0"), NodeId("n2@0"), NodeId("n3@0")
 
 
 def blob(number: int) -> BlobId:
     return BlobId(number.to_bytes(16, "big"))
-
-
-def member(node: NodeId) -> MemberState:
-    name = node.partition("@")[0]
-    return MemberState(
-        node=node,
-        name=name,
-        address=f"{name}:1",
-        blob_address=f"{name}:2",
-        s3_address=f"{name}:3",
-        is_reachable=True,
-        is_voter=True,
-    )
 
 
 @dataclass

@@ -33,7 +33,7 @@ from sos.catalog.model import (
 from sos.clock import ManualClock, ManualIds
 from sos.errors import Corruption, OutcomeUnknown, Unavailable
 from sos.limits import INLINE_BYTES_MAX
-from sos.link.protocol import Barrier, MemberState, NodeState
+from sos.link.protocol import Barrier, NodeState
 from sos.service.access import CatalogAccess
 from sos.service.copied import Copier
 from sos.service.members import MemberAddresses
@@ -41,24 +41,13 @@ from sos.service.objects import ObjectService
 from sos.service.requests import CopyRequest, Found, PutRequest, Target, UploadDigests
 from sos.service.storing import BodyStore
 from tests.faults.points import armed
+from tests.unit.member_samples import member
 
 CHECKSUM = Checksum(algorithm=ChecksumAlgorithm.CRC32, digest=b"crc.")
 TARGET = Target(access_key=AccessKeyId("key"), bucket="bucket", key="k")
 PUT = PutRequest(target=TARGET, headers=StoredHeaders())
 STORED = Stored(etag="e", modified_ms=1, checksum=CHECKSUM, commit_index=7)
 LARGE = b"x" * (INLINE_BYTES_MAX + 1)
-
-
-def member(name: str) -> MemberState:
-    return MemberState(
-        node=NodeId(f"{name}@0"),
-        name=name,
-        address=f"{name}:1",
-        blob_address=f"{name}:2",
-        s3_address=f"{name}:3",
-        is_reachable=True,
-        is_voter=True,
-    )
 
 
 class ScriptedLink:
@@ -68,7 +57,9 @@ class ScriptedLink:
         self.answers = list(answers)
         self.commands: list[Command] = []
         self.state = NodeState(
-            members=tuple(map(member, ("n1", "n2", "n3"))), write_quorum=2, is_formed=True
+            members=tuple(member(NodeId(f"n{number}@0")) for number in (1, 2, 3)),
+            write_quorum=2,
+            is_formed=True,
         )
         self.applied_index = 41
 

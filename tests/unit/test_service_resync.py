@@ -37,11 +37,11 @@ from sos.service import puller as puller_module
 from sos.service import resync as module
 from sos.service.access import CatalogAccess
 from sos.service.courtesy import Courtesy
-from sos.service.members import MemberAddresses
 from sos.service.pace import Pace
 from sos.service.puller import Puller, as_pieces
 from sos.service.resync import Resync
 from sos.telemetry import Metrics
+from tests.unit.member_samples import addresses_of
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 SIZE = 20_000
@@ -251,18 +251,13 @@ class Peers:
         yield Answer()
 
 
-class Members:
-    def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
-        return tuple(PeerAddress(node=n, address="a:1") for n in (N1, N2) if n in nodes)
-
-
 class Bed:
     """A leader n1 and a returned member n2."""
 
     def __init__(self) -> None:
         self.catalog, self.disk, self.metrics = FakeCatalog(), FakeDisk(), Metrics()
         self.leaders_view = LateView(self.catalog)
-        access, members = cast(CatalogAccess, self.catalog), cast(MemberAddresses, Members())
+        access, members = cast(CatalogAccess, self.catalog), addresses_of(N1, N2)
         self.missed: list[BlobId] = []
         self.puller = Puller(
             access=access,
@@ -642,7 +637,7 @@ def test_the_leader_compares_itself_too() -> None:
     bed.catalog.name(1, holders=(N1, N2))
     own = Resync(
         access=cast(CatalogAccess, bed.catalog),
-        members=cast(MemberAddresses, Members()),
+        members=addresses_of(N1, N2),
         files=cast(BlobFiles, bed.disk),
         peers=cast(PeerClient, None),
         puller=bed.puller,

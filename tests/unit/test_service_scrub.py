@@ -15,7 +15,6 @@ import pytest
 
 from sos.blob.checking import Expected, ReplicaChecker, State, check_replica, groups
 from sos.blob.files import BlobFiles, prepare_directories
-from sos.blob.handshake import PeerAddress
 from sos.blob.layout import blob_path
 from sos.blob.threads import DiskThreads
 from sos.catalog.answers import Counters, MemberCopies, OwedBlob
@@ -29,10 +28,10 @@ from sos.errors import FatalStop, Unavailable
 from sos.limits import KIB, MIB
 from sos.s3.version_ids import version_id
 from sos.service.access import CatalogAccess
-from sos.service.members import MemberAddresses
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import Position, Remembered, ScrubMemory
 from tests.unit.catalog_samples import Log, create_bucket, formation, inline_body, put, run
+from tests.unit.member_samples import addresses_of
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 
@@ -114,11 +113,6 @@ class Catalog:
         )
 
 
-class Members:
-    def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
-        return tuple(PeerAddress(node=n, address="") for n in (N1, N2) if n in nodes)
-
-
 def _die(error: FatalStop) -> None:
     raise AssertionError(error)
 
@@ -141,7 +135,7 @@ class Bed:
     def make(self, **more: Any) -> Scrub:
         return Scrub(
             access=cast(CatalogAccess, self.catalog),
-            members=cast(MemberAddresses, Members()),
+            members=addresses_of(N1, N2),
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
             on_lost=self._lost,
@@ -382,7 +376,7 @@ def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=(N1,))
         _flip(bed.path(1), 5)
-        values = await bed.make(repair_s_max=10.0).run_now(bed.reports.append)
+        values = await bed.scrub.run_now(bed.reports.append)
         assert (values["found"], values["unrepaired"], values["damaged_blobs"]) == (1, 1, 1)
         assert values["damaged"] == [blob(1).hex()]
         assert values["damaged_objects"] == ["bucket/object-1"]

@@ -11,14 +11,13 @@ from typing import Any, cast
 import pytest
 
 from sos.blob.files import BlobFiles
-from sos.blob.handshake import PeerAddress
 from sos.blob.quarantine import BadCopy
 from sos.catalog.answers import ForgottenBlob
 from sos.catalog.model import BlobId, NodeId
 from sos.clock import ManualClock
 from sos.service.access import CatalogAccess
-from sos.service.members import MemberAddresses
 from sos.service.upkeep import Upkeep
+from tests.unit.member_samples import addresses_of
 
 N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
 
@@ -103,11 +102,6 @@ class FakeFiles:
         return sorted(b for b in self.here if after is None or b > after)[:limit]
 
 
-class Members:
-    def staying(self) -> tuple[PeerAddress, ...]:
-        return tuple(PeerAddress(node=node, address="") for node in (N1, N2, N3))
-
-
 async def _nothing() -> None:
     """No copies of the catalog here."""
 
@@ -118,7 +112,7 @@ class Bed:
         self.has_only_copy = False
         self.upkeep = Upkeep(
             access=cast(CatalogAccess, self.catalog),
-            members=cast(MemberAddresses, Members()),
+            members=addresses_of(N1, N2, N3),
             files=cast(BlobFiles, self.files),
             clock=self.clock,
             unlink_delay_s=10.0,
