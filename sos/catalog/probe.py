@@ -5,7 +5,7 @@ same of a catalog that its core writes meanwhile.
 LMDB has no checksums of its own: on damaged pages it may abort or die of SIGBUS. A child that ends by a signal,
 or with ``EXIT_DAMAGE``, means that the catalog is damaged; one line on standard error says what was found. It
 reads what every start needs and the first row of every table, begins a write to read the list of free pages, and up to
-``SCANNED_BYTES_MAX``, or where it is suspect, adds up every record:
+``SCANNED_BYTES_MAX``, or where it is suspect, adds up every record and accounts for every page:
 where a page of keys is damaged, rows are missing that nobody would miss.
 """
 
@@ -29,6 +29,7 @@ from sos.catalog.environment import (
     open_writer,
     read_pointer,
 )
+from sos.catalog.free_pages import check_pages
 from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import check_format, check_sum, verify_snapshot
@@ -55,7 +56,7 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
                 check_format(view)
                 view.check_ends()
                 if (path / DATA_FILE).stat().st_size <= SCANNED_BYTES_MAX:
-                    check_sum(view, path)
+                    _check_all(view, path)
                 elif suspicion.is_suspect(Path(directory)):
                     _check_suspect(view, path)
                 listed = tuple(member.node for member in view.members())
@@ -70,10 +71,16 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
     return listed
 
 
+def _check_all(view: View, path: Path) -> None:
+    """Raises: Corruption, OSError."""
+    check_sum(view, path)
+    check_pages(path / DATA_FILE)
+
+
 def _check_suspect(view: View, path: Path) -> None:
     """Raises: Corruption, with the last way out for whoever has nothing else."""
     try:
-        check_sum(view, path)
+        _check_all(view, path)
     except Corruption as error:
         mark = path.with_name(suspicion.MARK_NAME)
         raise Corruption(

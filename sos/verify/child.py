@@ -26,6 +26,7 @@ from sos.catalog.environment import (
     generation_directory,
     read_pointer,
 )
+from sos.catalog.free_pages import check_pages
 from sos.catalog.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store import check_format, read_boundary
 from sos.catalog.views import View
@@ -128,6 +129,10 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
                 lambda where, what: teller.finding("catalog", where, what),
                 lambda done: teller.progress("catalog", done, rows, "records"),
             )
+            try:
+                check_pages(path)
+            except Corruption as error:  # the rows still tell which blobs must be here
+                teller.finding("catalog", "", str(error))
             _verify_blobs(directory, node, view, teller)
 
 

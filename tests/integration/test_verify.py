@@ -23,6 +23,7 @@ from sos.catalog.model import BlobId
 from sos.verify.directory import verify_directory
 from sos.verify.findings import FINDINGS_MAX, Progress
 from tests.faults.capabilities import needs
+from tests.faults.pages import free_number
 from tests.faults.volumes import Volume
 from tests.integration.changing import run_sos
 from tests.integration.cluster import Cluster
@@ -202,6 +203,11 @@ DAMAGES: dict[str, tuple[Damage, str, str]] = {
     "record gone": (lambda d, s: _drop_row(d, s.inline_row), "catalog", "has no row"),
     "catalog cut": (lambda d, _: os.truncate(_database(d), 3 * 4096), "catalog", ""),
     "pages zeroed": (lambda d, _: _zero_pages(d), "catalog", ""),
+    "free page flipped": (
+        lambda d, _: _flip(_database(d), free_number(_database(d))),
+        "catalog",
+        "page",
+    ),
     "catalog gone": (lambda d, _: (d / "catalog" / "current").unlink(), "catalog", "missing"),
     "identity flipped": (lambda d, _: _flip(d / "identity", 30), "identity", "damaged"),
     "mark gone": (lambda d, _: (d / "blobs" / "incarnation").unlink(), "identity", "incarnation"),
@@ -211,7 +217,7 @@ DAMAGES: dict[str, tuple[Damage, str, str]] = {
 # A run costs half a second, and parts do not know each other: several kinds of damage share one.
 GROUPS = (
     ("blob flipped", "journal flipped", "mark gone"),
-    ("blob cut", "journal cut"),
+    ("blob cut", "journal cut", "free page flipped"),
     ("blob gone", "segment gone"),
     ("blobs swapped", "vote flipped"),
     ("record flipped", "vote gone"),

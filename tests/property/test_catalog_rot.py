@@ -24,6 +24,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
 from sos.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.suspicion import suspect
+from tests.faults.pages import free_number, free_root
 from tests.unit.catalog_samples import (
     Log,
     blob_body,
@@ -125,6 +126,25 @@ def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body])
     with store.view() as view, pytest.raises(Corruption):
         view.blob(blob)
     _ends_damaged(store, log, delete(_name(4)))
+
+
+def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
+    """All rows are sound, and `sos recover` can keep them; but the next writes would go over some."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(OBJECTS)))
+    run(store, log, delete(_name(4)))
+    store.close()
+    file = tmp_path / "1" / "data.mdb"
+    sound = file.read_bytes()
+    probe(tmp_path)
+
+    for place in (free_number(file), free_root(file)):  # the latter: the page's own number
+        for bit in range(8):
+            rotten = bytearray(sound)
+            rotten[place] ^= 1 << bit
+            file.write_bytes(rotten)
+            with pytest.raises(Corruption):
+                probe(tmp_path)
 
 
 def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path) -> None:
