@@ -212,6 +212,9 @@ def _files(directory: Path, teller: Teller) -> Iterator[BlobId]:
         except FileNotFoundError:
             teller.finding("blobs", f"blobs/{name}", "the directory is missing")
             continue
+        except OSError as error:
+            teller.finding("blobs", f"blobs/{name}", f"cannot be read: {error.strerror}")
+            continue
         for file in files:
             blob = blob_id_of_name(file)
             if blob is None or blob[-1] != int(name, 16):

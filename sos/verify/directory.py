@@ -68,11 +68,15 @@ def verify_directory(
     """Read everything in the data directory of a stopped node. Raises: NotVerifiable."""
     with _locked(path):
         if (closed := shut_out_of(path, os.R_OK)) is not None:
-            raise NotVerifiable(f"{closed} may not be read by this user: see who owns it")
+            raise _shut_out(closed)
         try:
             return _Verification(path, on_progress, on_finding).run()
         except MadeByNewer as error:
             raise NotVerifiable(str(error)) from error
+
+
+def _shut_out(path: str | Path) -> NotVerifiable:
+    return NotVerifiable(f"{path} may not be read by this user: see who owns it")
 
 
 @contextmanager
@@ -117,8 +121,12 @@ class _Verification:
             return self._report
         self._report.node = identity.node
         self._marks(identity)
-        self._aside(disk, identity)
-        self._boots()
+        with self._reading(DAMAGE_NOTE_NAME):
+            self._noted(disk, identity)
+        with self._reading(quarantine.QUARANTINE_NAME, is_needed=False):
+            self._aside(disk)
+        with self._reading(BOOTS_NAME):
+            self._boots()
         journal = self._journal(identity)
         try:
             self._catalog(identity, journal)
@@ -154,6 +162,17 @@ class _Verification:
     def _note(self, part: str, where: str, what: str) -> None:
         self._found(Finding(part=part, where=where, what=what, is_damage=False))
 
+    @contextmanager
+    def _reading(self, name: str, *, is_needed: bool = True) -> Iterator[None]:
+        """What cannot be read beside the parts keeps none of them from being checked. Raises: NotVerifiable."""
+        try:
+            yield
+        except PermissionError as error:
+            raise _shut_out(error.filename) from error
+        except OSError as error:
+            tell = self._damage if is_needed else self._note
+            tell("identity", name, f"cannot be read: {error.strerror}")
+
     # --- parts ------------------------------------------------------------------------------------
     def _identity(self, disk: ReadOnlyDisk) -> Identity | None:
         try:
@@ -188,7 +207,7 @@ class _Verification:
                 what = f"is of another incarnation than {identity.incarnation}"
                 self._damage("identity", f"{part}/{MARK_NAME}", what)
 
-    def _aside(self, disk: ReadOnlyDisk, identity: Identity) -> None:
+    def _noted(self, disk: ReadOnlyDisk, identity: Identity) -> None:
         """What the node itself found before: no start uses such a directory, though every byte is sound."""
         if identity.left_behind:
             self._note("identity", "identity", "stayed behind a `sos recover`: no start uses it")
@@ -200,6 +219,8 @@ class _Verification:
         if note is not None and note.is_about(identity):
             what = f"comes back as an empty member once the others run without it: {note.why}"
             self._damage("identity", DAMAGE_NOTE_NAME, what)
+
+    def _aside(self, disk: ReadOnlyDisk) -> None:
         for aside in quarantine.list_aside(disk, str(self._path)):
             self._note(
                 "identity", os.path.relpath(aside.path, self._path), f"put aside: {aside.why}"

@@ -186,6 +186,17 @@ def _zero_pages(data: Path) -> None:
         file.write(bytes(24 * 4096))
 
 
+def _unreadable(file: Path) -> None:
+    """A read of it fails, as of a bad sector."""
+    file.unlink(missing_ok=True)
+    file.mkdir()
+
+
+def _unlisted(directory: Path) -> None:
+    shutil.rmtree(directory)
+    directory.touch()
+
+
 Damage = Callable[[Path, Stopped], object]
 # What is done, in which part it shows, and a word of the line.
 DAMAGES: dict[str, tuple[Damage, str, str]] = {
@@ -210,6 +221,9 @@ DAMAGES: dict[str, tuple[Damage, str, str]] = {
     ),
     "catalog gone": (lambda d, _: (d / "catalog" / "current").unlink(), "catalog", "missing"),
     "identity flipped": (lambda d, _: _flip(d / "identity", 30), "identity", "damaged"),
+    "peers unreadable": (lambda d, _: _unreadable(d / "peers"), "identity", "peers: cannot"),
+    "note unreadable": (lambda d, _: _unreadable(d / "damaged"), "identity", "damaged: cannot"),
+    "blobs unlisted": (lambda d, _: _unlisted(d / "blobs" / "00"), "blobs", "00: cannot"),
     "mark gone": (lambda d, _: (d / "blobs" / "incarnation").unlink(), "identity", "incarnation"),
 }
 
@@ -221,8 +235,8 @@ GROUPS = (
     ("blob gone", "segment gone"),
     ("blobs swapped", "vote flipped"),
     ("record flipped", "vote gone"),
-    ("record gone",),
-    ("catalog cut",),
+    ("record gone", "peers unreadable", "note unreadable"),
+    ("catalog cut", "blobs unlisted"),
     ("pages zeroed",),
     ("catalog gone",),
     ("identity flipped", "blob's end flipped"),
@@ -306,8 +320,16 @@ def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
     short = _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}"))
     directory = _run_shut_out(stopped.data, stopped.data / "blobs" / "00")
     file = _run_shut_out(stopped.data, _blob(stopped.data, stopped))
+    (stopped.data / "quarantine").mkdir()
+    aside = _run_shut_out(stopped.data, stopped.data / "quarantine")
+    (stopped.data / "quarantine").rmdir()
 
-    for done, word in ((short, "memory"), (directory, "blobs/00"), (file, "Permission denied")):
+    for done, word in (
+        (short, "memory"),
+        (directory, "blobs/00"),
+        (file, "Permission denied"),
+        (aside, "quarantine"),
+    ):
         assert (done.returncode, done.stderr.count("\n")) == (2, 1)
         assert word in done.stderr
         assert "damage" not in done.stdout
