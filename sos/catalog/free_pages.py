@@ -15,6 +15,9 @@ from typing import Final
 from sos.errors import Corruption
 
 _META_PAGES: Final = 2
+# Magic and version of the format, where they stand with words of 64 bits.
+_LAYOUT: Final = struct.pack("=II", 0xBEEFC0DE, 1)
+_LAYOUT_AT: Final = 16
 # ``MDB_meta``: size of a page, root of the free pages, root of the rows, last page, transaction.
 _META: Final = struct.Struct("=40xI36xQ40xQQQ")
 _HEAD: Final = struct.Struct("=Q2xHH2x")  # ``MDB_page``: number, flags, end of the offsets of nodes
@@ -28,8 +31,10 @@ _BIG: Final = 0x01  # of a node: its value lies in overflow pages
 
 
 def check_pages(file: Path) -> None:
-    """Of a file that LMDB opens, and that has all its pages. Raises: Corruption, OSError."""
+    """Of a file that LMDB opens, and that has all its pages; one of another layout passes. Raises: Corruption, OSError."""
     with file.open("rb", buffering=0) as opened:
+        if os.pread(opened.fileno(), len(_LAYOUT), _LAYOUT_AT) != _LAYOUT:
+            return
         try:
             _Pages(opened.fileno()).check()
         except (Corruption, struct.error) as error:

@@ -14,10 +14,12 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
+import lmdb
 import pytest
 
 from sos.catalog import keys
 from sos.catalog.commands import Command
+from sos.catalog.free_pages import check_pages
 from sos.catalog.model import BlobId, Body
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader
@@ -145,6 +147,17 @@ def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
             file.write_bytes(rotten)
             with pytest.raises(Corruption):
                 probe(tmp_path)
+
+
+def test_pages_of_another_layout_are_not_called_damaged(tmp_path: Path) -> None:
+    """Its library makes files of LMDB 1.0 where the surroundings say so: no node would have started again."""
+    with (
+        lmdb.open(str(tmp_path), lib_version=1) as environment,
+        environment.begin(write=True) as txn,
+    ):
+        txn.put(b"key", b"value")
+
+    check_pages(tmp_path / "data.mdb")
 
 
 def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path) -> None:
