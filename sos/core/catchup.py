@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.clock import Clock
@@ -54,6 +54,15 @@ class MemberView:
     is_listed: bool = True
 
 
+class _Lost(NamedTuple):
+    """What a member owes that nobody has, and whether it has room: bad copies are tried once for each such state."""
+
+    blobs: int = 0
+    size_bytes: int = 0
+    from_index: int = 0
+    is_disk_low: bool = False
+
+
 @dataclass(slots=True)
 class _Care:
     """One member or learner, while it stays connected and this node leads."""
@@ -62,7 +71,8 @@ class _Care:
     compared_doubt: int = 0
     compared_listed: bool = True
     owed_since: float | None = None
-    failed: int = 0  # of the blobs that it owes: so many could not be had by the last job
+    lost: _Lost = field(default_factory=_Lost)
+    is_lost_tried: bool = False  # by a job that began since ``lost`` is as it is
     job_id: int | None = None
     job_compares: bool = False
     job_doubt: int = 0  # the member's when the job began
@@ -79,14 +89,23 @@ class _Care:
     def note_owed(self, member: MemberView, now: float, commit_index: int) -> None:
         """Under steady writes a member that is a little late always owes some blob, and none for long."""
         self.looks.append((now, commit_index))
-        self.failed = min(self.failed, member.blobs_owed)
         if member.blobs_owed == 0 or member.owes_only_lost:
             self.owed_since = None
+            self._note_lost(member, now)
         elif self.owed_since is None:
             self.owed_since = now
         else:
             before_uploads = [at for at, index in self.looks if index < member.owed_from_index]
             self.owed_since = max([self.owed_since, *before_uploads])
+
+    def _note_lost(self, member: MemberView, now: float) -> None:
+        lost = _Lost(
+            member.blobs_owed, member.bytes_owed, member.owed_from_index, member.is_disk_low
+        )
+        if lost.blobs > self.lost.blobs:  # a scrub may wait for it
+            self.retry_soon(now)
+        if lost != self.lost:
+            self.lost, self.is_lost_tried = lost, False
 
     def note(self, progress: dict[str, Any], now: float) -> None:
         self.progress = progress
@@ -169,8 +188,7 @@ class CatchUp:
             for other in self._care.values()
         )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        # Once for what was lost since: bad copies may make a good one.
-        owes |= member.owes_only_lost and member.blobs_owed > care.failed
+        owes |= member.owes_only_lost and not care.is_lost_tried  # bad copies may make a good one
         rest_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
         rests = member.is_disk_low and now - care.ended < rest_s
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
@@ -186,7 +204,8 @@ class CatchUp:
             if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
                 care.compared_listed = is_listed
-            failed = care.failed = values.get("failed", 0) if is_done else 0
+            care.is_lost_tried &= is_done
+            failed = values.get("failed", 0) if is_done else 0
             if failed:
                 care.owed_since = float("-inf")  # no write that is still under way
                 care.looks.clear()
@@ -208,6 +227,7 @@ class CatchUp:
         if care.job_id is None:
             care.retry_at = now + _RETRY_S
         else:
+            care.is_lost_tried |= member.owes_only_lost
             log.info("core.resync.started", member=member.node, full=is_full)
 
     def progress(self, job_id: int, values: dict[str, Any]) -> None:

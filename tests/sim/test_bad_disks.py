@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -129,6 +129,53 @@ def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> N
     run.until(lambda: all(one.own()["request"] and one.own()["is_done"] for one in scrubs))
     told = [(one.own()["repaired"], one.own()["damaged_blobs"]) for one in scrubs]
     assert told == 3 * [(1, 0)]
+
+
+def _rot_everywhere(run: Run, path: str, blocks: Sequence[int]) -> None:
+    """``path``: at ``run.machine``. ``blocks``: which one is bad, for each member."""
+    for block, machine in zip(blocks, run.cluster.machines.values(), strict=True):
+        machine.disk.flip_bit(machine.blobs + path.removeprefix(run.machine.blobs), 8 * MIB * block)
+
+
+def _scrub(run: Run) -> list[int]:
+    """As `sos scrub --now`; how many blobs each member calls damaged at its end."""
+    members = [machine.member for machine in run.cluster.machines.values()]
+    scrubs = [member.scrubs for member in members if member is not None]
+    before = scrubs[-1].own()["request"]
+    run.machine.loops()[0].call_soon(scrubs[-1].start_now)
+    run.until(lambda: all(s.own()["request"] != before and s.own()["is_done"] for s in scrubs))
+    return [one.own()["damaged_blobs"] for one in scrubs]
+
+
+def test_bad_copies_are_put_together_once_there_is_room(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """P7: the only attempt found none, and the next one came after an hour."""
+    _rot_everywhere(run, _store(run, "key", MIB + 1000), (0, 1, 1))
+    free_bytes.update(dict.fromkeys(run.cluster.machines, 900_000))
+    run.cluster.world.run_for(2.0)
+    assert _scrub(run) == [1, 1, 1]
+    run.until(lambda: run.cluster.world.counts["core.resync.failed"] >= 3)
+
+    free_bytes.clear()
+
+    assert run.cluster.world.wait_for(run.cluster.is_whole, 10.0)
+
+
+def test_a_loss_is_tried_though_an_earlier_one_is_deleted_in_that_moment(run: Run) -> None:
+    """P7: as many blobs are lost as before."""
+    hopeless, path = _store(run, "hopeless"), _store(run, "key", MIB + 1000)
+    _rot_everywhere(run, hopeless, (0, 0, 0))
+    assert _scrub(run) == [1, 1, 1]
+    _rot_everywhere(run, path, (0, 1, 1))
+    assert run.machine.member is not None
+
+    run.machine.loops()[0].call_soon(run.machine.member.scrubs.start_now)
+    run.cluster.world.run_for(0.27)  # the finds are reported now
+    run.delete("hopeless")
+
+    assert run.cluster.world.wait_for(run.cluster.is_whole, 10.0)
+    assert run.cluster.world.counts["scrub.replica.lost"] == 6
 
 
 def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:

@@ -207,6 +207,21 @@ def test_what_was_lost_is_asked_for_once_and_its_member_stays_in_sync() -> None:
         assert bed.started[1:] == count * [{"node": N2, "full": False}]
 
 
+def test_a_new_loss_does_not_wait_for_the_failures_of_earlier_ones() -> None:
+    """`sos scrub --now` waits some seconds for it, and then calls the blob damaged."""
+    bed = Bed()
+    bed.update(BACK)
+    bed.ends[0](True, {"failed": 0})
+
+    for count in range(1, 7):
+        lost = replace(BACK, blobs_owed=count, owes_only_lost=True)
+        bed.update(lost)
+        bed.update(lost, after_s=1.5)
+
+        assert len(bed.started) == 1 + count
+        bed.ends[count](True, {"failed": count})
+
+
 def test_every_hour_a_member_is_compared_again_and_stays_in_sync_meanwhile() -> None:
     """Files that went while nobody read them are found without an event."""
     bed = Bed()
