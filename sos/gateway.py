@@ -484,6 +484,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         files=gateway.files,
         checker=ReplicaChecker(str(blobs), threads, disk=gateway.edges.disk),
         on_lost=gateway.notices.lost,
+        pull=gateway.puller.pull,
         scan_catalog=lambda: gateway.edges.scan_catalog(blobs.with_name("catalog")),
         self_id=gateway.self_id,
         clock=gateway.clock,

@@ -10,7 +10,7 @@ deletes what names it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,6 +22,7 @@ from sos.errors import Corruption, DiskFull, Unavailable
 from sos.failpoints import hit
 from sos.limits import (
     MIB,
+    RESYNC_BATCH_BLOBS,
     SCRUB_FILE_BYTES_MIN,
     SCRUB_PARALLEL,
     SCRUB_PERIOD_S,
@@ -68,6 +69,7 @@ class Scrub:
         files: BlobFiles,
         checker: ReplicaChecker,
         on_lost: Callable[[BlobId], None],
+        pull: Callable[[Sequence[BlobId]], AsyncGenerator[object, None]],
         scan_catalog: Callable[[], Awaitable[None]],
         self_id: NodeId,
         clock: Clock,
@@ -77,7 +79,7 @@ class Scrub:
         start_s: float = SCRUB_START_S,
         repair_s_max: float = SCRUB_REPAIR_S_MAX,
     ) -> None:
-        """``on_lost``: told of each copy that is gone; reports it until the catalog knows.
+        """``on_lost``: told of each copy that is gone; reports it until the catalog knows. ``pull``: as ``Puller.pull``.
 
         ``scan_catalog``: adds up all records of one moment, as ``sos.catalog.scanning.scan_running``.
         """
@@ -86,6 +88,7 @@ class Scrub:
         self._files = files
         self._checker = checker
         self._on_lost = on_lost
+        self._pull = pull
         self._self_id = self_id
         self._clock = clock
         self._seldom = Seldom(clock)
@@ -366,6 +369,7 @@ class Scrub:
         """Until every find is made again, forgotten, or known to be damaged everywhere; not for ever."""
         hoped_at = self._clock.monotonic()  # when some find had a good copy last
         end = hoped_at + self._repair_s_max
+        await self._try_damaged()
         while True:
             await self._settle()
             now = self._clock.monotonic()
@@ -379,6 +383,18 @@ class Scrub:
             else:
                 hoped_at = now
             await asyncio.sleep(_SETTLE_S)
+
+    async def _try_damaged(self) -> None:
+        """The leader has each tried once, and then once an hour: a person may have put a file back since."""
+        blobs = self._damaged.blobs
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(self._repair_s_max):
+                for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
+                    batch = blobs[start : start + RESYNC_BATCH_BLOBS]
+                    async with aclosing(self._pull(batch)) as outcomes:
+                        async for _ in outcomes:
+                            pass
+                    await self._access.read(lambda _: None)  # a report is answered before it shows
 
     def _mending_s(self) -> float:
         """How long a resync may take to put the open finds together from bad copies."""

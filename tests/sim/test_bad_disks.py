@@ -178,6 +178,21 @@ def test_a_loss_is_tried_though_an_earlier_one_is_deleted_in_that_moment(run: Ru
     assert run.cluster.world.counts["scrub.replica.lost"] == 6
 
 
+def test_a_scrub_finds_a_lost_blob_that_was_put_back(run: Run) -> None:
+    """P7: from a backup, by hand. `sos scrub --now` went on advising to delete the object."""
+    path, disk = _store(run, "key"), run.machine.disk
+    sound = disk.content(path)
+    _rot_everywhere(run, path, (0, 0, 0))
+    assert _scrub(run) == [1, 1, 1]
+    with closing(disk.create(path)) as file:
+        file.pwrite(sound, 0)
+    disk.write_back()
+
+    assert _scrub(run) == [0, 0, 0]
+
+    run.check_everywhere()
+
+
 def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
     """Scenario 49: no object has it yet, and it stays listed until somebody aborts that upload."""
     target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -57,6 +57,9 @@ class Catalog:
 
     def peek(self, query: Callable[[Any], Any]) -> Any:
         return query(self)
+
+    async def read(self, query: Callable[[Any], Any]) -> Any:
+        return self.peek(query)
 
     def blob(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
@@ -117,6 +120,11 @@ def _die(error: FatalStop) -> None:
     raise AssertionError(error)
 
 
+async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[object, None]:
+    """Nobody has any."""
+    yield None
+
+
 class Bed:
     """One node's scrub; ``repair`` stands for report and resync."""
 
@@ -139,6 +147,7 @@ class Bed:
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
             on_lost=self._lost,
+            pull=_pull_nothing,
             scan_catalog=lambda: asyncio.sleep(0),
             self_id=N1,
             clock=SystemClock(),
