@@ -99,38 +99,6 @@ def test_a_copy_that_is_cut_or_swapped_is_made_again(run: Run, damage: str) -> N
     run.check_everywhere()
 
 
-def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
-    """Scenario 49; P7: never bytes, and never "no such key"; the scrub lists it."""
-    name = _store(run, "key").removeprefix(run.machine.blobs)
-    for machine in run.cluster.machines.values():
-        machine.disk.flip_bit(machine.blobs + name, 0)
-
-    assert isinstance(run.ask(partial(_read, "key")), Corruption)
-    run.cluster.world.run_for(3.0)  # whatever is done about it
-    assert isinstance(run.ask(partial(_read, "key")), Corruption)
-    assert run.machine.member is not None
-    scrubs = run.machine.member.scrubs
-    run.machine.loops()[0].call_soon(scrubs.start_now)
-    run.until(lambda: bool(scrubs.own().get("damaged_objects")))
-    assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
-
-
-def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> None:
-    """P7: each member has another bad block. `sos scrub --now` ended with the advice to delete the object."""
-    name = _store(run, "key", 3 * MIB).removeprefix(run.machine.blobs)
-    machines = list(run.cluster.machines.values())
-    for block, machine in enumerate(machines):
-        machine.disk.flip_bit(machine.blobs + name, 8 * MIB * block)
-    scrubs = [machine.member.scrubs for machine in machines if machine.member is not None]
-    assert run.machine.member is not None
-
-    run.machine.loops()[0].call_soon(run.machine.member.scrubs.start_now)
-
-    run.until(lambda: all(one.own()["request"] and one.own()["is_done"] for one in scrubs))
-    told = [(one.own()["repaired"], one.own()["damaged_blobs"]) for one in scrubs]
-    assert told == 3 * [(1, 0)]
-
-
 def _rot_everywhere(run: Run, path: str, blocks: Sequence[int]) -> None:
     """``path``: at ``run.machine``. ``blocks``: which one is bad, for each member."""
     for block, machine in zip(blocks, run.cluster.machines.values(), strict=True):
@@ -145,6 +113,29 @@ def _scrub(run: Run) -> list[int]:
     run.machine.loops()[0].call_soon(scrubs[-1].start_now)
     run.until(lambda: all(s.own()["request"] != before and s.own()["is_done"] for s in scrubs))
     return [one.own()["damaged_blobs"] for one in scrubs]
+
+
+def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
+    """Scenario 49; P7: never bytes, and never "no such key"; the scrub lists it."""
+    _rot_everywhere(run, _store(run, "key"), (0, 0, 0))
+
+    assert isinstance(run.ask(partial(_read, "key")), Corruption)
+    run.cluster.world.run_for(3.0)  # whatever is done about it
+    assert isinstance(run.ask(partial(_read, "key")), Corruption)
+    assert run.machine.member is not None
+    scrubs = run.machine.member.scrubs
+    run.machine.loops()[0].call_soon(scrubs.start_now)
+    run.until(lambda: bool(scrubs.own().get("damaged_objects")))
+    assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
+
+
+def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> None:
+    """P7: each member has another bad block. `sos scrub --now` ended with the advice to delete the object."""
+    _rot_everywhere(run, _store(run, "key", 3 * MIB), (0, 1, 2))
+
+    assert _scrub(run) == [0, 0, 0]
+
+    assert run.cluster.world.counts["scrub.replica.repaired"] == 3
 
 
 def test_bad_copies_are_put_together_once_there_is_room(
