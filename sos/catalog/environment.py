@@ -22,6 +22,7 @@ from typing import Final, Protocol, cast
 
 import lmdb
 
+from sos.catalog.free_pages import lacks_only_free_pages
 from sos.disk import is_no_space, write_all
 from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, Shortage, SosError, Unavailable
 from sos.limits import COPY_SYNC_BYTES
@@ -240,9 +241,9 @@ def live_bytes(environment: Environment) -> int:
 
 
 def check_length(environment: Environment, file: Path) -> None:
-    """Raises: Corruption if the file ends before its last page, where reading would be SIGBUS."""
+    """Raises: Corruption if the file ends before a page in use, where reading would be SIGBUS."""
     needed = used_bytes(environment)
-    if file.stat().st_size < needed:
+    if file.stat().st_size < needed and not lacks_only_free_pages(file):
         raise Corruption(f"{file} has {file.stat().st_size} bytes of {needed}")
 
 

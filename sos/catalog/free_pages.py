@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -31,9 +32,9 @@ _BIG: Final = 0x01  # of a node: its value lies in overflow pages
 
 
 def check_pages(file: Path) -> None:
-    """Of a file that LMDB opens, and that has all its pages; one of another layout passes. Raises: Corruption, OSError."""
+    """Of a file that LMDB opens, and that has all pages in use; one of another layout passes. Raises: Corruption, OSError."""
     with file.open("rb", buffering=0) as opened:
-        if os.pread(opened.fileno(), len(_LAYOUT), _LAYOUT_AT) != _LAYOUT:
+        if not _has_layout(opened.fileno()):
             return
         try:
             _Pages(opened.fileno()).check()
@@ -42,18 +43,41 @@ def check_pages(file: Path) -> None:
             raise Corruption(f"{file}: {what}") from error
 
 
+def lacks_only_free_pages(file: Path) -> bool:
+    """Of a file that ends before its last page: LMDB writes none that one transaction took and freed. Raises: OSError."""
+    with file.open("rb", buffering=0) as opened, suppress(Corruption, struct.error):
+        return _has_layout(opened.fileno()) and _Pages(opened.fileno()).lacks_only_free()
+    return False
+
+
+def _has_layout(descriptor: int) -> bool:
+    return os.pread(descriptor, len(_LAYOUT), _LAYOUT_AT) == _LAYOUT
+
+
 class _Pages:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
+        self._file_bytes = os.fstat(descriptor).st_size
         first = _META.unpack(os.pread(descriptor, _META.size, 0))
         self._page_bytes: int = first[0]
         newest = max(first, _META.unpack_from(self._read(1)), key=lambda meta: meta[-1])
         _, self._free_root, self._root, last, _ = newest
+        if last > self._file_bytes // _NUMBER.size:  # more than it could list as free
+            raise Corruption(f"page {last} is named as the last one")
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
     def check(self) -> None:
         for _ in self._values(self._root):
             pass
+        for _ in self._free():
+            pass
+
+    def lacks_only_free(self) -> bool:
+        whole = self._file_bytes // self._page_bytes
+        return sum(number >= whole for number in self._free()) == len(self._is_taken) - whole
+
+    def _free(self) -> Iterator[int]:
+        """Take the free pages, and those that list them; the numbers of the former."""
         for offset, size_bytes in self._values(self._free_root):
             (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
@@ -61,6 +85,7 @@ class _Pages:
             listed = os.pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
             for (number,) in _NUMBER.iter_unpack(listed):
                 self._take(number)
+                yield number
 
     def _values(self, root: int) -> Iterator[tuple[int, int]]:
         """Take the pages of a tree; where in the file each of its values begins, and its bytes."""

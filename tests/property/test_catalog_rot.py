@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import random
 import re
@@ -147,6 +148,25 @@ def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
             file.write_bytes(rotten)
             with pytest.raises(Corruption):
                 probe(tmp_path)
+
+
+def test_a_file_may_end_before_its_last_page_where_that_is_free(tmp_path: Path) -> None:
+    """LMDB writes no page that one transaction took and freed, and a large one outgrows the room that was kept."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket())
+    for number in range(3):
+        run(store, log, put(_name(number)))
+    passing = [put(name, inline_body(ord(name), bytes(16_000))) for name in "ab"]
+    run(store, log, *passing, delete("a"), delete("b"))
+    space = store.space()
+    assert store.file.stat().st_size < space.live_bytes + space.free_bytes
+    store.close()
+
+    probe(tmp_path)
+
+    os.truncate(store.file, space.live_bytes + 2 * mmap.PAGESIZE - 1)  # two meta pages
+    with pytest.raises(Corruption, match="bytes of"):
+        probe(tmp_path)
 
 
 def test_pages_of_another_layout_are_not_called_damaged(tmp_path: Path) -> None:
