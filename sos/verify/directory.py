@@ -26,7 +26,16 @@ from sos.errors import (
 )
 from sos.raft import quarantine
 from sos.raft.boots import BOOTS_NAME, decode_boots
-from sos.raft.identity import LOCK_NAME, MARK_NAME, PARTS, Empty, Formed, Identity, read_identity
+from sos.raft.identity import (
+    IDENTITY_NAME,
+    LOCK_NAME,
+    MARK_NAME,
+    PARTS,
+    Empty,
+    Formed,
+    Identity,
+    read_identity,
+)
 from sos.raft.journal import FileJournal, open_journal
 from sos.raft.snapshot import misfit_words, will_attach
 from sos.verify.findings import Finding, Progress
@@ -87,11 +96,18 @@ def _locked(path: Path) -> Iterator[None]:
     try:
         descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
-        raise NotVerifiable(
-            f"{path} is no data directory of a node: it has no file {LOCK_NAME!r}"
-        ) from None
+        descriptor = None
     except OSError as error:
         raise NotVerifiable(f"{path} cannot be read: {error.strerror}") from error
+    if descriptor is None:  # as in a backup that left it out; every start makes it first
+        if not os.path.lexists(path / IDENTITY_NAME):
+            raise NotVerifiable(f"{path} is no data directory of a node: it has no identity")
+        yield
+        if os.path.lexists(path / LOCK_NAME):
+            raise NotVerifiable(
+                f"{path} was taken into use meanwhile: what was found does not count"
+            )
+        return
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -20,7 +20,7 @@ import pytest
 from sos.blob.layout import blob_path
 from sos.catalog import keys
 from sos.catalog.model import BlobId
-from sos.verify.directory import verify_directory
+from sos.verify.directory import NotVerifiable, verify_directory
 from sos.verify.findings import FINDINGS_MAX, Progress
 from tests.faults.capabilities import needs
 from tests.faults.pages import free_number
@@ -343,6 +343,16 @@ def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
         return _run(data, prefix=no_root if os.geteuid() == 0 else ())
     finally:
         closed.chmod(mode)
+
+
+def test_a_backup_without_lock_files_is_checked(stopped: Stopped, tmp_path: Path) -> None:
+    """A node starts on it, too; nothing keeps one from that meanwhile, and then no finding counts."""
+    data = shutil.copytree(stopped.data, tmp_path / "data", ignore=shutil.ignore_patterns("lock*"))
+
+    assert verify_directory(data).is_clean
+    assert not (data / "lock").exists()
+    with pytest.raises(NotVerifiable, match="meanwhile"):
+        verify_directory(data, on_progress=lambda _: (data / "lock").touch())
 
 
 @pytest.mark.parametrize("make", ["missing", "file", "empty"])
