@@ -15,6 +15,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
 from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused
@@ -155,7 +156,11 @@ class SystemFile:
             raise _told_apart(error, self._path) from error
 
     def pread(self, count: int, offset: int) -> bytes:
-        data = os.pread(self._fd, count, offset)
+        try:
+            data = os.pread(self._fd, count, offset)
+        except IsADirectoryError as error:  # it opens like a file
+            error.filename = self._path
+            raise
         if len(data) == count or not data:
             return data
         parts = [data]
@@ -380,6 +385,17 @@ def start_refusal(path: str, error: OSError) -> StartRefused | None:
     else:
         return None
     return StartRefused(f"--data {path}: {told}", exit_code=EXIT_DISK)
+
+
+def misplaced(error: BaseException) -> StartRefused | None:
+    """The refusal if ``error``, or what made it a stop, met a file for a directory or the reverse: no disk and no bug does that."""
+    met = error.__cause__ if isinstance(error, FatalStop) else error
+    if not isinstance(met, IsADirectoryError | NotADirectoryError) or met.filename is None:
+        return None
+    named = Path(os.path.realpath(met.filename2 or met.filename))
+    path = next(one for one in (named, *named.parents) if os.path.lexists(one))
+    what = "a directory, where a file" if os.path.isdir(path) else "a file, where a directory"
+    return StartRefused(f"{path} is {what} belongs: move it away, and put back what was there")
 
 
 def lock_is_held(path: str) -> StartRefused:

@@ -39,7 +39,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.scanning import scan_running
 from sos.clock import Clock, IdSource, SystemIds, node_clock
 from sos.config import Config
-from sos.disk import Disk, SystemDisk, is_no_space
+from sos.disk import Disk, SystemDisk, is_no_space, misplaced
 from sos.disk_errors import SCRUB_NAME
 from sos.disk_sizes import disk_sizes
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, Corruption, FatalStop, StartRefused
@@ -157,6 +157,9 @@ def main() -> None:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from error
     except OSError as error:
+        if (refused := misplaced(error)) is not None:
+            sys.stderr.write(f"sos: {refused}\n")
+            raise SystemExit(refused.exit_code) from error
         if error.errno == errno.EIO:
             log.error("gateway.disk.failed", reason=str(error))
             raise SystemExit(EXIT_DISK) from error

@@ -19,7 +19,7 @@ from sos.core.process import CoreProcess
 from sos.core.recovery import recall
 from sos.core.returning import note_damage, without_advice
 from sos.core.sync_times import SyncTimes, TimedDisk
-from sos.disk import SystemDisk, start_refusal
+from sos.disk import SystemDisk, misplaced, start_refusal
 from sos.errors import (
     EXIT_DAMAGE,
     EXIT_SHORT,
@@ -73,11 +73,15 @@ def main() -> int:
             log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
             return EXIT_SHORT
         refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
+        refused = refused or misplaced(error)
         if refused is None:
             raise
         sys.stderr.write(f"sos: {refused}\n")
         return refused.exit_code
     except FatalStop as error:
+        if (refused := misplaced(error)) is not None:
+            sys.stderr.write(f"sos: {refused}\n")
+            return refused.exit_code
         code = EXIT_SHORT if is_shortage(error) else error.exit_code
         log.error("core.fatal", why=str(error), exit_code=code)
         if opened is not None and code != EXIT_SHORT:

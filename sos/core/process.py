@@ -26,7 +26,7 @@ from sos.core.only_member import OnlyMember
 from sos.core.proposer import Row
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
-from sos.disk import start_refusal
+from sos.disk import misplaced, start_refusal
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
@@ -285,7 +285,7 @@ class CoreProcess:
 
     def stop_now(self, error: BaseException) -> NoReturn:
         """End the process at once: nothing may be acknowledged after a fatal stop (design, section 11)."""
-        code = EXIT_BUG
+        code, error = EXIT_BUG, misplaced(error) or error
         if is_shortage(error):
             code = EXIT_SHORT
             log.error("core.fatal", why=str(error) or repr(error), exit_code=code)

@@ -26,7 +26,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.config import Config, Secrets
 from sos.core.returning import load_or_return
-from sos.disk import Disk, Lock, write_all
+from sos.disk import Disk, Lock, misplaced, write_all
 from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
@@ -217,7 +217,9 @@ def _probe_and_exit(path: str, writing: int, parent: int) -> NoReturn:
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
             # A full or failing disk says nothing of what is on it.
             code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
-        os.write(writing, " ".join(str(error).split()).encode()[:_PROBE_BYTES])
+        if (refused := misplaced(error)) is not None:
+            code = refused.exit_code
+        os.write(writing, " ".join(str(refused or error).split()).encode()[:_PROBE_BYTES])
     finally:
         os._exit(code)
 

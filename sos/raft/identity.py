@@ -16,7 +16,7 @@ from typing import Final
 
 from sos import failpoints
 from sos.clock import IdSource
-from sos.disk import Disk, Lock, start_refusal
+from sos.disk import Disk, Lock, misplaced, start_refusal
 from sos.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -425,6 +425,8 @@ def lock_directory(disk: Disk, path: str) -> Lock:
         return disk.lock(os.path.join(path, LOCK_NAME))
     except OSError as error:
         unusable = StartRefused(f"data directory {path} cannot be used: {error.strerror}")
+        if isinstance(error, IsADirectoryError):  # the reverse is a wrong ``path``
+            unusable = misplaced(error) or unusable
         raise start_refusal(path, error) or unusable from error
 
 

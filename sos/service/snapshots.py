@@ -311,6 +311,7 @@ def _is_offset(text: str) -> bool:
 
 def empty_directory(directory: Path) -> None:
     """Make ``directory``, or remove what a dead process left in it. Raises: OSError, also if its parent was wiped."""
-    directory.mkdir(mode=0o700, exist_ok=True)
+    with suppress(FileExistsError):  # a file of that name shows below
+        directory.mkdir(mode=0o700)
     for path in directory.iterdir():
         _unlink(path)

@@ -11,13 +11,13 @@ import ssl
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_DISK, EXIT_SHORT
+from sos.errors import EXIT_DISK, EXIT_SHORT, EXIT_USAGE
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from tests.compat.raw import Credentials, RawClient
 from tests.compat.tls import make_certificate
@@ -404,6 +404,32 @@ def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> 
             node.process = None
             part.chmod(mode)
 
+        alone.start()
+        check_all(alone, {"kept": LARGE})
+
+
+def test_a_start_names_what_is_a_file_for_a_directory_or_the_reverse(tmp_path: Path) -> None:
+    """Wherever it is met: no traceback, no gateway that is started for ever, and no disk that is blamed."""
+    files = ("blobs/tmp", "catalog/7", "catalog/outgoing")
+    directories = ("lock", "identity", "root-keys", "catalog/1/lock.mdb", "journal/vote.spare")
+    with Cluster(tmp_path, count=1) as alone:
+        node = _stopped_with_an_object(alone)
+
+        for name in (*files, *directories):
+            path, aside = node.data / name, tmp_path / "aside"
+            with suppress(FileNotFoundError):
+                path.rename(aside)
+            (path.touch if name in files else path.mkdir)()
+            alone.start_node(node)
+            assert node.process is not None
+            assert node.process.wait(timeout=30) == EXIT_USAGE, node.log_tail()
+            assert node.log_path.read_text().count(f"{path} is ") == 1, node.log_tail()
+            node.process = None
+            (path.unlink if name in files else path.rmdir)()
+            with suppress(FileNotFoundError):
+                aside.rename(path)
+
+        assert "Traceback" not in node.log_path.read_text()
         alone.start()
         check_all(alone, {"kept": LARGE})
 
