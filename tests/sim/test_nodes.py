@@ -103,7 +103,7 @@ def test_what_is_rare_happens(script: int) -> None:
             seconds=16.0,
             faults=faults,
             loses_disks=script in _SCRIPTS_THAT_LOSE_DISKS,
-            clients=6,
+            clients=6 if script == 0 else 2,  # only the first needs writes under way at its faults
         )
         assert not report.violations, str(report.violations[0])
         missing = {name for name in missing if not report.counts[name]}

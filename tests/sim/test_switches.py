@@ -19,6 +19,7 @@ from tests.sim.schedule import run_seed
 from tests.sim.switches import SWITCHES
 
 SEEDS = 30  # a random schedule must show the violation within these
+_SHOWN_BY = {"ack_before_sync": 16}  # tried first: the seeds before it take ten seconds
 
 
 # --- schedules: each takes a bed and ends with what its promise says -----------------------------------
@@ -385,7 +386,8 @@ def test_a_random_schedule_needs_its_hook(name: str, monkeypatch: pytest.MonkeyP
     with monkeypatch.context() as patch:
         SWITCHES[name].turn_off(patch)
         promise = SWITCHES[name].promise
-        seed = next(seed for seed in range(SEEDS) if promise in run_seed(seed).promises)
+        seeds = dict.fromkeys((_SHOWN_BY.get(name, 0), *range(SEEDS)))
+        seed = next(seed for seed in seeds if promise in run_seed(seed).promises)
 
     assert run_seed(seed).violations == ()
 
