@@ -55,12 +55,11 @@ class MemberView:
 
 
 class _Lost(NamedTuple):
-    """What a member owes that nobody has, and whether it has room: bad copies are tried once for each such state."""
+    """What a member owes that nobody has: bad copies are tried once for each such state."""
 
     blobs: int = 0
     size_bytes: int = 0
     from_index: int = 0
-    is_disk_low: bool = False
 
 
 @dataclass(slots=True)
@@ -73,6 +72,7 @@ class _Care:
     owed_since: float | None = None
     lost: _Lost = field(default_factory=_Lost)
     is_lost_tried: bool = False  # by a job that began since ``lost`` is as it is
+    job_lacked_room: bool = False  # when it began: its own copy may make the disk low, each time
     job_id: int | None = None
     job_compares: bool = False
     job_doubt: int = 0  # the member's when the job began
@@ -99,12 +99,10 @@ class _Care:
             self.owed_since = max([self.owed_since, *before_uploads])
 
     def _note_lost(self, member: MemberView, now: float) -> None:
-        lost = _Lost(
-            member.blobs_owed, member.bytes_owed, member.owed_from_index, member.is_disk_low
-        )
+        lost = _Lost(member.blobs_owed, member.bytes_owed, member.owed_from_index)
         if lost.blobs > self.lost.blobs:  # a scrub may wait for it
             self.retry_soon(now)
-        if lost != self.lost:
+        if lost != self.lost or (self.job_lacked_room and not member.is_disk_low):
             self.lost, self.is_lost_tried = lost, False
 
     def note(self, progress: dict[str, Any], now: float) -> None:
@@ -222,7 +220,7 @@ class CatchUp:
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt, care.job_compares = now, doubt, is_full
-        care.marks = deque([(now, 0)])
+        care.marks, care.job_lacked_room = deque([(now, 0)]), member.is_disk_low
         care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
         if care.job_id is None:
             care.retry_at = now + _RETRY_S

@@ -207,6 +207,21 @@ def test_what_was_lost_is_asked_for_once_and_its_member_stays_in_sync() -> None:
         assert bed.started[1:] == count * [{"node": N2, "full": False}]
 
 
+def test_an_attempt_that_makes_the_disk_low_is_no_reason_for_the_next() -> None:
+    """What it had copied goes when it fails: the node refused writes every half minute, for ever."""
+    bed = Bed()
+    bed.update(BACK)
+    bed.ends[0](True, {"failed": 0})
+    lost = replace(BACK, blobs_owed=1, owes_only_lost=True)
+    bed.update(lost)
+    bed.update(replace(lost, is_disk_low=True))
+    bed.ends[1](True, {"failed": 1})
+
+    bed.update(lost, after_s=100)
+
+    assert len(bed.started) == 2
+
+
 def test_a_new_loss_does_not_wait_for_the_failures_of_earlier_ones() -> None:
     """`sos scrub --now` waits some seconds for it, and then calls the blob damaged."""
     bed = Bed()
