@@ -10,7 +10,7 @@ deletes what names it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence, Set
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -133,13 +133,14 @@ class Scrub:
         self._is_free.clear()
         self._now = position = Position()
         self._start_rate("now")
+        known = frozenset(self._damaged.blobs)
         telling = asyncio.get_running_loop().create_task(self._tell(report))
         try:
             await self._read_all(position, None)
             self._now = None
             self._passed(position)
             await self._add_up_records()
-            await self._wait_repaired()
+            await self._wait_repaired(known)
         finally:
             self._now = None
             self._running = "resting"
@@ -365,8 +366,8 @@ class Scrub:
         )
 
     # --- what becomes of it -----------------------------------------------------------------------
-    async def _wait_repaired(self) -> None:
-        """Until every find is made again, forgotten, or known to be damaged everywhere; not for ever."""
+    async def _wait_repaired(self, known: Set[BlobId]) -> None:
+        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass); not for ever."""
         hoped_at = self._clock.monotonic()  # when some find had a good copy last
         end = hoped_at + self._repair_s_max
         await self._try_damaged()
@@ -374,7 +375,7 @@ class Scrub:
             await self._settle()
             now = self._clock.monotonic()
             if all(blob in self._damaged for blob in self._open):
-                if now >= min(hoped_at + self._mending_s(), end):
+                if now >= min(hoped_at + self._mending_s(known), end):
                     await self._damaged.find_names(anew=True)
                     return
             elif now >= end:
@@ -396,10 +397,10 @@ class Scrub:
                             pass
                     await self._access.read(lambda _: None)  # a report is answered before it shows
 
-    def _mending_s(self) -> float:
-        """How long a resync may take to put the open finds together from bad copies."""
-        size_bytes = sum(one.size_bytes for one in self._open.values())
-        return _MENDING_BEGINS_S + size_bytes / _MENDING_BYTES_S if self._open else 0.0
+    def _mending_s(self, tried: Set[BlobId]) -> float:
+        """How long a resync may take to put the open finds together from bad copies; nobody asks again for ``tried``."""
+        sizes = [one.size_bytes for blob, one in self._open.items() if blob not in tried]
+        return _MENDING_BEGINS_S + sum(sizes) / _MENDING_BYTES_S if sizes else 0.0
 
     async def _settle(self) -> None:
         """Look what became of each find, and of what had no copy left."""

@@ -138,6 +138,18 @@ def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> N
     assert run.cluster.world.counts["scrub.replica.repaired"] == 3
 
 
+def test_a_scrub_does_not_wait_for_what_was_damaged_before(run: Run) -> None:
+    """Nobody is at work on it; the last look before a removal waited as well, up to 90 s."""
+    _rot_everywhere(run, _store(run, "key"), (0, 0, 0))
+    assert _scrub(run) == [1, 1, 1]
+    loop = run.machine.loops()[0]
+    began = loop.time()
+
+    assert _scrub(run) == [1, 1, 1]
+
+    assert loop.time() - began < 3.0
+
+
 def test_bad_copies_are_put_together_once_there_is_room(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
