@@ -13,7 +13,6 @@ import errno
 import mmap
 import os
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
@@ -22,7 +21,7 @@ from typing import Final, Protocol, cast
 
 import lmdb
 
-from sos.catalog.free_pages import lacks_only_free_pages
+from sos.catalog.free_pages import highest_page, lacks_only_free_pages
 from sos.disk import is_no_space, write_all
 from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, Shortage, SosError, Unavailable
 from sos.limits import COPY_SYNC_BYTES
@@ -113,7 +112,6 @@ READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
 _LOOK_S: Final = 0.02  # at how far a copy has grown
-_LAST_PAGE: Final = slice(136, 144)  # of a meta page: ``MDB_meta.mm_last_pg`` in mdb.c
 INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
 COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
 DATA_FILE: Final = "data.mdb"
@@ -163,11 +161,9 @@ def _check_last_page(error: LmdbError, file: Path) -> None:
     Raises: Corruption, OSError.
     """
     if isinstance(error, lmdb.MemoryError) and file.exists():
-        with file.open("rb") as opened:
-            for _ in range(2):
-                last_page = int.from_bytes(opened.read(mmap.PAGESIZE)[_LAST_PAGE], sys.byteorder)
-                if last_page * mmap.PAGESIZE > MAP_BYTES:
-                    raise Corruption(f"{file} names page {last_page} as its last") from error
+        last_page = highest_page(file)
+        if last_page * mmap.PAGESIZE > MAP_BYTES:
+            raise Corruption(f"{file} names page {last_page} as its last") from error
 
 
 def open_reader(directory: Path) -> Environment:

@@ -6,6 +6,7 @@ LMDB 0.9 lays it out, while nobody writes it (docs/decisions/0094).
 
 from __future__ import annotations
 
+import mmap
 import os
 import struct
 from collections.abc import Iterator
@@ -48,6 +49,15 @@ def lacks_only_free_pages(file: Path) -> bool:
     with file.open("rb", buffering=0) as opened, suppress(Corruption, struct.error):
         return _has_layout(opened.fileno()) and _Pages(opened.fileno()).lacks_only_free()
     return False
+
+
+def highest_page(file: Path) -> int:
+    """The highest that a meta page names as the last one; 0 of a file that has none. Raises: OSError."""
+    with file.open("rb", buffering=0) as opened:
+        metas = [
+            os.pread(opened.fileno(), _META.size, n * mmap.PAGESIZE) for n in range(_META_PAGES)
+        ]
+    return max((_META.unpack(meta)[-2] for meta in metas if len(meta) == _META.size), default=0)
 
 
 def _has_layout(descriptor: int) -> bool:

@@ -1,7 +1,7 @@
 """The part of a verification that reads the catalog by LMDB, in a process of its own: it may die of a signal.
 
 ``python -m sos.child PARENT sos.verify.child DIR [NODE]``, without a node for the blobs alone: one JSON document a line on standard output,
-``{"finding": ...}``, ``{"progress": ...}``, ``{"facts": ...}`` or ``{"refusal": ...}``; the last line is ``{"end": true}``.
+``{"finding": ...}``, ``{"progress": ...}``, ``{"facts": ...}`` or ``{"refusal": ...}``; the first line is ``{"begun": true}``, the last ``{"end": true}``.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from sos.catalog.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store import check_format, read_boundary
 from sos.catalog.views import View
 from sos.core.snapshots import is_as_installed
-from sos.errors import Corruption, MadeByNewer, Unavailable
-from sos.verify.findings import FINDINGS_MAX, Finding
+from sos.errors import Corruption, MadeByNewer, Unavailable, is_shortage
+from sos.verify.findings import FINDINGS_MAX, Finding, shortage_words
 from sos.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
@@ -46,6 +46,10 @@ class Teller:
 
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, bool]] = Counter()  # by part, and whether they are damage
+
+    def begin(self) -> None:
+        """What ended a child before this line was not in the directory."""
+        self._write({"begun": True})
 
     def finding(self, part: str, where: str, what: str, *, is_damage: bool = True) -> None:
         """One find; beyond ``FINDINGS_MAX`` of a part and a kind they are only counted."""
@@ -82,12 +86,17 @@ def main() -> None:
     directory = Path(sys.argv[1])
     os.nice(5)
     teller = Teller()
+    teller.begin()
     try:
         _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, teller)
     except Unreadable as error:
         teller.refusal(f"{error}: see who owns it")
     except (MadeByNewer, Unavailable) as error:
         teller.refusal(str(error))
+    except (OSError, MemoryError) as error:
+        if not is_shortage(error):
+            raise
+        teller.refusal(shortage_words(error))
     teller.end()
 
 
@@ -213,6 +222,8 @@ def _files(directory: Path, teller: Teller) -> Iterator[BlobId]:
             teller.finding("blobs", f"blobs/{name}", "the directory is missing")
             continue
         except OSError as error:
+            if is_shortage(error):
+                raise
             teller.finding("blobs", f"blobs/{name}", f"cannot be read: {error.strerror}")
             continue
         for file in files:

@@ -23,6 +23,7 @@ from sos.errors import (
     MadeByNewer,
     SosError,
     StartRefused,
+    is_shortage,
 )
 from sos.raft import quarantine
 from sos.raft.boots import BOOTS_NAME, decode_boots
@@ -38,7 +39,8 @@ from sos.raft.identity import (
 )
 from sos.raft.journal import FileJournal, open_journal
 from sos.raft.snapshot import misfit_words, will_attach
-from sos.verify.findings import Finding, Progress
+from sos.suspicion import CRASH_CODES
+from sos.verify.findings import Finding, Progress, shortage_words
 from sos.verify.readonly import ReadOnlyDisk
 
 if TYPE_CHECKING:
@@ -76,12 +78,21 @@ def verify_directory(
 ) -> Report:
     """Read everything in the data directory of a stopped node. Raises: NotVerifiable."""
     with _locked(path):
-        if (closed := shut_out_of(path, os.R_OK)) is not None:
-            raise _shut_out(closed)
         try:
+            if (closed := shut_out_of(path, os.R_OK)) is not None:
+                raise _shut_out(closed)
             return _Verification(path, on_progress, on_finding).run()
-        except MadeByNewer as error:
-            raise NotVerifiable(str(error)) from error
+        except (MadeByNewer, OSError, MemoryError) as error:
+            _check_tells_of_damage(error)
+            raise
+
+
+def _check_tells_of_damage(error: BaseException) -> None:
+    """Raises: NotVerifiable, if ``error`` says nothing of the directory."""
+    if isinstance(error, MadeByNewer):
+        raise NotVerifiable(str(error)) from error
+    if is_shortage(error):
+        raise NotVerifiable(shortage_words(error)) from error
 
 
 def _shut_out(path: str | Path) -> NotVerifiable:
@@ -186,6 +197,7 @@ class _Verification:
         except PermissionError as error:
             raise _shut_out(error.filename) from error
         except OSError as error:
+            _check_tells_of_damage(error)
             tell = self._damage if is_needed else self._note
             tell("identity", name, f"cannot be read: {error.strerror}")
 
@@ -193,9 +205,8 @@ class _Verification:
     def _identity(self, disk: ReadOnlyDisk) -> Identity | None:
         try:
             found = read_identity(disk, str(self._path))
-        except MadeByNewer:
-            raise
         except (StartRefused, FatalStop) as error:
+            _check_tells_of_damage(error)
             self._damage("identity", "identity", _short(error))
             self._note("identity", "identity", "without it, journal and catalog were not read")
             return None
@@ -213,15 +224,11 @@ class _Verification:
     def _marks(self, identity: Identity) -> None:
         """Each part carries the incarnation that it belongs to."""
         for part in PARTS:
-            mark = self._path / part / MARK_NAME
-            try:
-                text = mark.read_bytes()
-            except OSError as error:
-                self._damage("identity", f"{part}/{MARK_NAME}", f"cannot be read: {error.strerror}")
-                continue
-            if text != f"{identity.incarnation}\n".encode():
-                what = f"is of another incarnation than {identity.incarnation}"
-                self._damage("identity", f"{part}/{MARK_NAME}", what)
+            name = f"{part}/{MARK_NAME}"
+            with self._reading(name):
+                if (self._path / name).read_bytes() != f"{identity.incarnation}\n".encode():
+                    what = f"is of another incarnation than {identity.incarnation}"
+                    self._damage("identity", name, what)
 
     def _noted(self, disk: ReadOnlyDisk, identity: Identity) -> None:
         """What the node itself found before: no start uses such a directory, though every byte is sound."""
@@ -270,9 +277,8 @@ class _Verification:
             journal = open_journal(
                 ReadOnlyDisk(on_read), str(directory), incarnation=identity.incarnation
             )
-        except MadeByNewer:
-            raise
         except (StartRefused, FatalStop) as error:
+            _check_tells_of_damage(error)
             self._damage("journal", "journal", _short(error))
             return None
         facts = self._report.facts
@@ -284,8 +290,11 @@ class _Verification:
         return journal
 
     def _run_child(self, *node: str) -> str | None:
-        """The catalog of ``node`` and its blobs; without one, the blobs alone. How it ended, if not in order."""
-        is_whole = False
+        """The catalog of ``node`` and its blobs; without one, the blobs alone. How it ended, if not in order.
+
+        Raises: NotVerifiable.
+        """
+        has_begun = is_whole = False
         with subprocess.Popen(  # noqa: S603 - our own interpreter and module names
             child_command("sos.verify.child", str(self._path), *node),
             stdin=subprocess.DEVNULL,
@@ -295,13 +304,19 @@ class _Verification:
         ) as process:
             assert process.stdout is not None
             for line in process.stdout:
+                has_begun = True
                 is_whole = self._take(json.loads(line)) or is_whole
             _, complaint = process.communicate()
         if is_whole and process.returncode == 0:
             return None
-        last = " ".join(complaint.split())[-_ERROR_CHARS:]
+        last = complaint.strip().rpartition("\n")[2][-_ERROR_CHARS:]
         code = process.returncode
-        return f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
+        how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
+        if not has_begun or (code < 0 and code not in CRASH_CODES):
+            raise NotVerifiable(
+                f"not checked to the end: its reader ended {how}, perhaps for want of memory (see `dmesg`)"
+            )
+        return how
 
     def _take(self, document: dict[str, Any]) -> bool:
         """One line of the child; True for the last. Raises: NotVerifiable."""

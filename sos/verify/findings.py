@@ -34,3 +34,11 @@ class Progress:
     done: int
     total: int
     unit: str  # "bytes", "records"
+
+
+def shortage_words(error: BaseException) -> str:
+    """Why a verification ends that lacks descriptors or memory."""
+    return (
+        f"not checked to the end ({str(error) or 'out of memory'}): that says nothing of the directory; "
+        "free memory or raise `ulimit -n`, and run it again"
+    )

@@ -335,6 +335,32 @@ def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
         assert "damage" not in done.stdout
 
 
+@needs("strace")
+@pytest.mark.parametrize(
+    ("name", "fault", "word"),
+    [
+        ("identity", "error=ENFILE", "Too many open files"),
+        ("journal/vote", "error=ENOMEM", "memory"),
+        ("catalog/current", "error=ENFILE", "Too many open files"),
+        ("catalog/current", "signal=SIGKILL", "SIGKILL"),
+    ],
+)
+def test_a_shortage_on_the_way_is_no_damage(
+    stopped: Stopped, name: str, fault: str, word: str
+) -> None:
+    """In the command or in its reader; the kernel kills that one when memory runs out."""
+    tracer = ("strace", "-f", "-qq", "-o", os.devnull, "-P", str(stopped.data / name))
+    only = ("--seccomp-bpf",) if fault.startswith("error") else ()  # faster, and sends no signal
+
+    done = _run(
+        stopped.data, prefix=(*tracer, *only, "-e", "trace=openat", "-e", f"inject=openat:{fault}")
+    )
+
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1)
+    assert word in done.stderr
+    assert "damage" not in done.stdout
+
+
 def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
     no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
     mode = closed.stat().st_mode
