@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
-from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused
+from sos.errors import DISK_FAULT_ERRNOS, EXIT_DISK, DiskFull, FatalStop, StartRefused
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
@@ -376,11 +376,16 @@ def is_no_space(error: BaseException | None) -> bool:
     return isinstance(error, OSError) and error.errno in _NO_SPACE
 
 
+def is_disk_fault(error: BaseException | None) -> bool:
+    """Whether ``error`` means that the disk or its file system is broken."""
+    return isinstance(error, OSError) and error.errno in DISK_FAULT_ERRNOS
+
+
 def start_refusal(path: str, error: OSError) -> StartRefused | None:
     """The refusal of a start in ``path`` if its disk is to blame for ``error``: it is full, or fails."""
     if is_no_space(error):
         told = "no space is left on its disk; free some, then start again: nothing is lost"
-    elif error.errno == errno.EIO:
+    elif is_disk_fault(error):
         told = "its disk fails with I/O errors (see `dmesg`); mend or replace it, then start again"
     else:
         return None

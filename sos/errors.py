@@ -18,6 +18,8 @@ SHORTAGE_ERRNOS: Final = {
     errno.ENFILE: "file descriptors",
     errno.ENOMEM: "memory",
 }
+# The disk cannot read or write it, or the file system (ext4, XFS) found its own notes about it damaged.
+DISK_FAULT_ERRNOS: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
 _NO_THREAD: Final = "can't start new thread"  # CPython has no type for it
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.

@@ -7,7 +7,6 @@ the cluster is formed. A gateway never writes the catalog; when it dies, the sup
 from __future__ import annotations
 
 import asyncio
-import errno
 import gc
 import os
 import signal
@@ -39,7 +38,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.scanning import scan_running
 from sos.clock import Clock, IdSource, SystemIds, node_clock
 from sos.config import Config
-from sos.disk import Disk, SystemDisk, is_no_space, misplaced
+from sos.disk import Disk, SystemDisk, is_disk_fault, is_no_space, misplaced
 from sos.disk_errors import SCRUB_NAME
 from sos.disk_sizes import disk_sizes
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, Corruption, FatalStop, StartRefused
@@ -160,7 +159,7 @@ def main() -> None:
         if (refused := misplaced(error)) is not None:
             sys.stderr.write(f"sos: {refused}\n")
             raise SystemExit(refused.exit_code) from error
-        if error.errno == errno.EIO:
+        if is_disk_fault(error):
             log.error("gateway.disk.failed", reason=str(error))
             raise SystemExit(EXIT_DISK) from error
         if not is_no_space(error):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final
 
@@ -20,15 +19,13 @@ from sos.blob.format import (
 from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
 from sos.checksum import combine_crc64nvme
-from sos.disk import Disk, File, SystemFile
+from sos.disk import Disk, File, SystemFile, is_disk_fault
 from sos.errors import SHORTAGE_ERRNOS, Corruption, Unavailable
 from sos.limits import BLOCK_BYTES, KIB
 
 # One block: read by one call, in the job that opens.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # read first: table and footer of up to 1 GiB
-# The disk cannot read it, or the file system found its own notes about the file damaged.
-_DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
 
 
 class Unreadable(Unavailable):
@@ -225,7 +222,7 @@ class BlobFile:
 def read_error(error: OSError, blob_id: BlobId) -> Exception:
     """What an OSError on the read path means. This copy is bad only if the disk says so: it may be the last one."""
     told = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
-    if error.errno in _DAMAGE:
+    if is_disk_fault(error):
         return Corruption(told)
     if error.errno in SHORTAGE_ERRNOS:
         return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")

@@ -23,7 +23,15 @@ import lmdb
 
 from sos.catalog.free_pages import highest_page, lacks_only_free_pages
 from sos.disk import is_no_space, write_all
-from sos.errors import SHORTAGE_ERRNOS, Corruption, DiskFull, Shortage, SosError, Unavailable
+from sos.errors import (
+    DISK_FAULT_ERRNOS,
+    SHORTAGE_ERRNOS,
+    Corruption,
+    DiskFull,
+    Shortage,
+    SosError,
+    Unavailable,
+)
 from sos.limits import COPY_SYNC_BYTES
 
 Environment = lmdb.Environment
@@ -215,7 +223,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
             copying.result()
         os.fsync(descriptor)
     except LmdbError as error:
-        _raise_numbered(error, file, errno.EIO)
+        _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
         raise
     finally:
         os.close(descriptor)

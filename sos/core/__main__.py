@@ -49,6 +49,7 @@ def main() -> int:
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
         clock = node_clock(config.test.clock_file)
+        start.check_inodes(config.node.data)
         opened = start.open_directory(config, disk=SystemDisk(), ids=SystemIds(), clock=clock)
         log.configure(level=config.log.level, node=opened.directory.identity.node, process="core")
         if opened.directory.damage is not None:

@@ -6,7 +6,6 @@ LMDB uses the pages of deleted rows again, but never gives them back to the file
 from __future__ import annotations
 
 import asyncio
-import errno
 from collections.abc import Callable
 from math import inf
 from pathlib import Path
@@ -17,6 +16,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock
 from sos.core.disk_watch import DiskWatch
 from sos.core.snapshots import encode_point, installed_at
+from sos.disk import is_disk_fault
 from sos.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.failpoints import hit
 from sos.telemetry import log
@@ -100,7 +100,7 @@ class Compaction:
         try:
             await asyncio.to_thread(self._store.copy_snapshot, file)
         except (Corruption, LmdbError, OSError, Shortage) as error:
-            if isinstance(error, OSError) and error.errno == errno.EIO:
+            if is_disk_fault(error):
                 raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
             return str(error)
         return None

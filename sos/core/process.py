@@ -26,10 +26,11 @@ from sos.core.only_member import OnlyMember
 from sos.core.proposer import Row
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
-from sos.disk import misplaced, start_refusal
+from sos.disk import is_disk_fault, misplaced, start_refusal
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
+    EXIT_DISK,
     EXIT_SHORT,
     Corruption,
     FatalStop,
@@ -291,6 +292,9 @@ class CoreProcess:
             log.error("core.fatal", why=str(error) or repr(error), exit_code=code)
         elif isinstance(error, FatalStop | StartRefused):
             code = error.exit_code
+            log.error("core.fatal", why=str(error), exit_code=code)
+        elif is_disk_fault(error):
+            code = EXIT_DISK
             log.error("core.fatal", why=str(error), exit_code=code)
         elif isinstance(error, Corruption):
             code = EXIT_DAMAGE

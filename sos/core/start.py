@@ -26,7 +26,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.config import Config, Secrets
 from sos.core.returning import load_or_return
-from sos.disk import Disk, Lock, misplaced, write_all
+from sos.disk import Disk, Lock, is_disk_fault, misplaced, write_all
 from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
@@ -91,6 +91,21 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
             )
     directory.raise_boot()
     return OpenDirectory(lock=lock, directory=directory, is_new=is_new)
+
+
+def check_inodes(path: str) -> None:
+    """Before all else: a start takes a name that it cannot look at for absent, and its part for lost.
+
+    Raises: OSError, of a failing disk or a shortage; what else is wrong is said where it is met.
+    """
+    for directory in (path, *(os.path.join(path, part) for part in PARTS)):
+        try:
+            for name in os.listdir(directory):
+                with suppress(FileNotFoundError):
+                    os.lstat(os.path.join(directory, name))
+        except OSError as error:
+            if is_disk_fault(error) or is_shortage(error):
+                raise
 
 
 def check_parts(directory: DataDirectory) -> None:

@@ -7,7 +7,6 @@ every piece under a checksum; the fetching side resumes where it was after a los
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
@@ -22,7 +21,7 @@ from sos.catalog.environment import INCOMING, LmdbError
 from sos.catalog.model import NodeId
 from sos.catalog.scanning import scan_copy
 from sos.checksum import crc64nvme
-from sos.disk import write_all
+from sos.disk import is_disk_fault, write_all
 from sos.disk_sizes import free_bytes
 from sos.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.failpoints import hit
@@ -282,7 +281,7 @@ async def verify_in_child(path: Path) -> None:
 
 def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalStop], None]) -> None:
     """Nothing rests on a copy yet, but the disk that failed it has the catalog, too."""
-    if isinstance(error, OSError) and error.errno == errno.EIO:
+    if isinstance(error, OSError) and is_disk_fault(error):
         on_fatal(FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK))
 
 

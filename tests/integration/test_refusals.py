@@ -408,6 +408,31 @@ def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> 
         check_all(alone, {"kept": LARGE})
 
 
+@needs("strace")
+def test_a_start_blames_the_disk_for_a_rotten_inode(tmp_path: Path) -> None:
+    """A name that cannot be looked at was taken for absent; what ext4 and XFS say of it, for a bug or for a reason to try for ever."""
+    with Cluster(tmp_path, count=1) as alone:
+        node = _stopped_with_an_object(alone)
+
+        for name, calls, error in (
+            ("journal/vote", "%%stat", "EIO"),
+            ("catalog", "openat", "EBADMSG"),
+            ("blobs/tmp", "openat", "EUCLEAN"),
+        ):
+            only = ("--seccomp-bpf", "-o", os.devnull, "-P", str(node.data / name))
+            rule = ("-e", f"trace={calls}", "-e", f"inject={calls}:error={error}")
+            node.prefix = ("strace", "-D", "-f", *only, *rule)
+            alone.start_node(node)
+            assert node.process is not None
+            assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
+            node.process, node.prefix = None, ()
+            (node.data / "blobs" / "disk-errors").unlink(missing_ok=True)
+
+        assert "Traceback" not in node.log_path.read_text()
+        alone.start()
+        check_all(alone, {"kept": LARGE})
+
+
 def test_a_start_names_what_is_a_file_for_a_directory_or_the_reverse(tmp_path: Path) -> None:
     """Wherever it is met: no traceback, no gateway that is started for ever, and no disk that is blamed."""
     files = ("blobs/tmp", "catalog/7", "catalog/outgoing")
