@@ -203,13 +203,13 @@ class CoreLink:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
     def _sweep(self) -> None:
+        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
         self._operations.expire()
         self._rounds.expire(
             NodeFull("no room for log entries")
             if self.state.is_disk_full
             else NoMajority("no read barrier within its deadline")
         )
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
 
     # --- connection -------------------------------------------------------------------------------
     async def _run(self) -> None:

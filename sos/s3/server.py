@@ -206,6 +206,7 @@ class HttpServer:
 
     def _sweep(self) -> None:
         loop = asyncio.get_running_loop()
+        self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
         now = loop.time()
         late = [
             one for one in self._connections if one.deadline is not None and one.deadline <= now
@@ -217,5 +218,6 @@ class HttpServer:
         resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
         for connection in resting[:_SWEPT_MAX]:
             connection.abort()
-        pause_s = _SWEEP_S if max(len(late), len(resting)) <= _SWEPT_MAX else _SWEPT_PAUSE_S
-        self._sweep_handle = loop.call_later(pause_s, self._sweep)
+        if max(len(late), len(resting)) > _SWEPT_MAX:
+            self._sweep_handle.cancel()
+            self._sweep_handle = loop.call_later(_SWEPT_PAUSE_S, self._sweep)

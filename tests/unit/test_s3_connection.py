@@ -165,6 +165,27 @@ def test_connections_that_rest_give_way_while_memory_is_short(
     asyncio.run(scenario())
 
 
+def test_the_watch_over_deadlines_outlives_an_error() -> None:
+    """One failed look at the memory ended it, and no silent client was ever sent away again."""
+
+    async def scenario() -> None:
+        errors, asked_again = [MemoryError()], asyncio.Event()
+
+        def is_memory_short() -> bool:
+            if errors:
+                raise errors.pop()
+            asked_again.set()
+            return False
+
+        server = HttpServer(Handler(), is_memory_short=is_memory_short)
+        await server.listen(socket.create_server(("127.0.0.1", 0)))
+
+        await asyncio.wait_for(asked_again.wait(), 10)
+        await server.close()
+
+    asyncio.run(scenario())
+
+
 def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
     """With TLS that is all that shows of a download to a slow client, which was cut off."""
 
