@@ -21,12 +21,14 @@ from sos.core.admission import (
     let_in,
 )
 from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
+from sos.core.newcomers import Newcomer
 from sos.core.places import moved
 from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
 _GONE_S: Final = 60.0  # without a word: more than a restart
 _IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, mend that, or stop it"
+_BEING_APPLIED: Final = "the last change of members is being applied"
 _COMES_BACK: Final = "lost its disk, and started again it comes back by itself"
 
 
@@ -66,7 +68,7 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
     member = member_of(situation, name)
     if member is not None:
         return _judge_listed(member, address, situation)
-    newcomer = next((one for one in situation.newcomers.values() if one.name == name), None)
+    newcomer = _newcomer_of(situation, name)
     if newcomer is None:
         return _judge_absent(name, address, situation)
     if newcomer.address != address:
@@ -133,7 +135,7 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
             return _done(f"{name} is no member{_two_left(situation)}")
         # A list without it may be in force before its removal is in the catalog.
         if not situation.may_change:
-            return _working("the last change of members is being applied")
+            return _working(_BEING_APPLIED)
         return _refused(_unknown(name, situation))
     rest = situation.members.without(member.node)
     if not rest.members:
@@ -224,7 +226,7 @@ def _is_kept(member: Member, lost: int, situation: Situation) -> Verdict | None:
     if count <= lost:
         return None
     others = [one for one, held in situation.held_alone.items() if held and one != node]
-    here = next((one for one in situation.newcomers.values() if one.name == name), None)
+    here = _newcomer_of(situation, name)
     do = "start it" + (", and its removal goes on" if member.leaving else "")
     if here is not None:  # under a new incarnation, perhaps with its old blobs
         do = f"let it in again with `sos member add {name}={member.address}`, for it may have kept them"
@@ -295,14 +297,14 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
 
 def _judge_move(change: Change, situation: Situation) -> Verdict:
     name, address = change.name, change.address
-    member = member_of(situation, name)
-    if member is None:
-        return _refused(_unknown(name, situation))
     owner = _owner_of(address, situation, other_than=name)
     if owner is not None:
         return _refused(
             f"{address} is the address of {owner}: every member has an address of its own"
         )
+    member = member_of(situation, name)
+    if member is None:
+        return _move_unlisted(name, address, situation)
     if member.address == address:
         if not situation.may_change:
             return _working(f"{name} is at {address}; waiting for a majority to store that")
@@ -313,6 +315,26 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
             members=situation.members.with_member(moved(member, address)),
             why=f"{name} moves to {address}",
         ),
+    )
+
+
+def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
+    """One that lost its disk has no entry to change for a while: its next one gets the address that it tells."""
+    if not comes_back(name, situation):
+        return (
+            _working(_BEING_APPLIED)
+            if not situation.may_change
+            else _refused(_unknown(name, situation))
+        )
+    newcomer = _newcomer_of(situation, name)
+    if newcomer is not None and newcomer.address == address:
+        return _done(
+            f"{name} runs at {address}; it lost its disk, and is being admitted again there"
+        )
+    now = "is not connected" if newcomer is None else f"runs at {newcomer.address}"
+    return _refused(
+        f"{name} lost its disk, is in no list now, and {now}: start it with --listen {address}, and it is admitted "
+        "there by itself"
     )
 
 
@@ -392,7 +414,7 @@ def _judge_removal(change: Change, situation: Situation) -> Verdict:
     verdict = _judge_remove(change, situation)
     if member_of(situation, name) is not None or not comes_back(name, situation):
         return verdict
-    if any(one.name == name for one in situation.newcomers.values()):
+    if _newcomer_of(situation, name) is not None:
         return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
     if verdict.answer.state is not ChangeState.DONE:
         return verdict
@@ -402,6 +424,10 @@ def _judge_removal(change: Change, situation: Situation) -> Verdict:
 # --- words --------------------------------------------------------------------------------------------
 def member_of(situation: Situation, name: str) -> Member | None:
     return next((member for member in situation.members.members if member.name == name), None)
+
+
+def _newcomer_of(situation: Situation, name: str) -> Newcomer | None:
+    return next((one for one in situation.newcomers.values() if one.name == name), None)
 
 
 def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | None:

@@ -509,6 +509,24 @@ def test_who_is_between_its_two_entries_can_be_replaced() -> None:
     assert "n3 lost its disk, and started again it comes back" in answer.reason
 
 
+def test_who_is_between_its_two_entries_is_where_it_says() -> None:
+    """The move that lets an empty node take a member's place ends after the first of them, and with "unknown member"."""
+    lost = (Removal(node=_node("n3"), leaving=False),)
+    there = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
+    healing = _situation("n1", "n2", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    assert judge(there, healing).answer.state is ChangeState.DONE
+    unapplied = replace(healing, removals=(), may_change=False)
+    assert judge(there, unapplied).answer.state is ChangeState.WORKING
+
+    for situation in (healing, replace(healing, newcomers={})):
+        verdict = judge(replace(there, address="10.0.0.9:7000"), situation)
+        assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
+        assert "lost its disk" in verdict.answer.reason
+        assert "start it with --listen 10.0.0.9:7000" in verdict.answer.reason
+    taken = judge(replace(there, address=_member("n1").address), healing).answer
+    assert "is the address of n1" in taken.reason
+
+
 def test_a_new_machine_at_the_old_address_is_told_its_two_ways() -> None:
     """Two members cannot have one address, also for a moment; that alone helps nobody."""
     change = replace(_replace("n3", "n4"), address=_member("n3").address)
