@@ -48,6 +48,7 @@ _HOPELESS: Final = frozenset(
 # Whoever believes that its disk was put back is another incarnation by then.
 _OLDER_MAJORITY_S: Final = 5.0
 _OTHER_ADDRESS_S: Final = 3.0  # so long one of two addresses of a name is tried
+_FIRST_WORD_S: Final = 0.5  # whoever takes part sends the end of its log as soon as it is connected
 
 
 class Contacts:
@@ -70,6 +71,7 @@ class Contacts:
         # A node that is to be added: looked for, so that it can be said what is wrong.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
+        self.silent_since: dict[NodeId, float] = {}  # connected, and without a word since
         self._node = node
         self._own = OwnAddress(config.node)
         self._config = config
@@ -354,13 +356,18 @@ class Contacts:
         }
 
     def without_data(self) -> dict[str, str]:
-        """Members that run, but not on what they had, by name: ``empty``, or ``damaged`` (``core.healers``)."""
+        """Members that run, but not on what they had, by name: ``empty``, or ``damaged`` (``core.healers``).
+
+        An empty one announces itself, a damaged one says nothing at all; of any other it is not known yet.
+        """
         listed = self._raft.members.nodes
         names = {node.partition("@")[0] for node in listed}
-        newcomers = self.newcomers.known()
+        before = self._clock.monotonic() - _FIRST_WORD_S
+        states = {peer: "damaged" for peer, since in self.silent_since.items() if since < before}
+        states |= dict.fromkeys(self.newcomers.known(), "empty")
         return {
-            name: "empty" if peer in newcomers else "damaged"
-            for peer in sorted(self._transport.connected())
+            name: states[peer]
+            for peer in sorted(states)
             if peer not in listed and (name := peer.partition("@")[0]) in names
         }
 

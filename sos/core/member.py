@@ -380,6 +380,7 @@ class Member:
         # Before anything else: a node whose disk was put back must not vote.
         self.raft.send_app(peer, encode_log_end(self.raft.log_end, self.raft.last_applied))
         self.raft.on_connected(peer)
+        self.contacts.silent_since[NodeId(peer)] = self._clock.monotonic()
         self.push_state()
 
     def on_disconnected(self, peer: str) -> None:
@@ -391,6 +392,7 @@ class Member:
         self.peers.forget(NodeId(peer))
         self.contacts.newcomers.forget(NodeId(peer))
         self.contacts.relocated.forget(NodeId(peer))
+        self.contacts.silent_since.pop(NodeId(peer), None)
         self.proposer.give_up(lambda leader: leader == peer)
         self.push_state()
 
@@ -398,6 +400,7 @@ class Member:
         """Raises: MessageRefused (the transport closes that connection)."""
         if self._is_closed:
             return
+        self.contacts.silent_since.pop(NodeId(peer), None)
         try:
             self.raft.on_frame(peer, frame)
         except FatalStop as error:

@@ -70,6 +70,30 @@ def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
         cluster.close()
 
 
+def test_an_empty_node_is_at_no_moment_called_damaged() -> None:
+    """P16: it is connected before it announces itself, and `sos doctor` counts a damaged one among the survivors."""
+    cluster = Cluster(1)
+    n1, _, n3 = cluster.machines.values()
+    shown: set[str] = set()
+
+    def is_called_empty() -> bool:
+        assert n1.member is not None
+        shown.update(n1.member.contacts.without_data().values())
+        return "empty" in shown
+
+    try:
+        with listening(cluster):
+            _begin(cluster)
+            n3.wipe()
+
+            n3.start()
+
+            assert cluster.world.wait_for(is_called_empty, _PATIENCE_S)
+            assert shown == {"empty"}
+    finally:
+        cluster.close()
+
+
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_lost_disk_is_rebuilt_from_two_copies_with_bad_blocks(seed: int) -> None:
     """P7: n1 and n2 have another bad block each when n3 loses its disk; every block is still there."""
