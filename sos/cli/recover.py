@@ -92,6 +92,11 @@ def _refuse_living(survey: Survey, plan: Plan) -> None:
             "of a recovery. To read what is here: first let an empty node take the place of this one; then repeat this with `--force` on "
             "a machine that cannot reach the others"
         )
+    if living and plan.is_apart:
+        fail(
+            f"{', '.join(living)} answers. If it has its data, this node is not needed: recover there if no majority is left. If it "
+            "runs on an empty directory (`sos status` there), stop it, then repeat this; `--force` if that is no node of SOS"
+        )
     if living:
         fail(
             f"{', '.join(living)} answers, and would stay behind. If it has its data, start this node, and it goes on with the "
@@ -119,6 +124,8 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
     salvage, last = survey.salvage, survey.last_index
     if salvage is not None:
         lines += [f"found damaged: {salvage.damage}", f"what is left: {salvage.use.value}"]
+    if plan.is_apart:
+        lines.append("this node was not admitted yet: the directory of any member may have more")
     losses = []
     if plan.may_lose:
         losses.append(
@@ -175,6 +182,12 @@ def next_steps(survey: Survey, plan: Plan) -> list[str]:
         ]
     if not plan.lost:
         return lines
+    if plan.is_apart:
+        return [
+            *lines,
+            "never start one of those that were left out with its old directory: this node was no member, so they do not end "
+            "when they hear of this, and a majority of them would be a second cluster. Start new nodes empty, with `--join`",
+        ]
     return [
         *lines,
         "never start one of those that were left out with its old directory (it ends once it hears of this, and not "

@@ -6,6 +6,7 @@ Rules (protocols.md 3.7, which leaves them open):
 2. Until the log holds the survivors' list, an election needs all of them, not a majority: an acknowledged entry is
    on every majority of the old members, so on at least one survivor, but perhaps on one alone.
 3. The leader of the new epoch appends the survivors' list before any other (``members.check_change``).
+4. A learner, which was fed but never admitted, goes on only alone (docs/decisions/0108).
 """
 
 from __future__ import annotations
@@ -46,6 +47,7 @@ from sos.raft.members import NODE_ID, ListHistory, Member, MemberList
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
 from sos.raft.quarantine import Note
 from sos.raft.snapshot import misfit_words, will_attach
+from sos.settings import parse_address
 
 _SCAN_ENTRIES: Final = 4096
 _SCAN_BYTES: Final = 4 * 1024 * 1024
@@ -71,6 +73,7 @@ class Survey:
     # damaged node waits under another incarnation at each start.
     newcomers: tuple[NodeId, ...] = ()
     knows_more: bool = False  # than a majority that went on without it
+    is_learner: bool = False  # it has entries, and no list here ever named it
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,6 +82,7 @@ class Plan:
 
     ``idle``: who must not run. Whoever runs outside the new epoch ends when it hears of it, and might heal this node.
     ``follows``: another survivor has begun it. ``blobs_left_out``: how many only the lost ones have; None: not counted.
+    ``is_apart``: no member goes on, so nobody ends on hearing of it.
     """
 
     survivors: MemberList
@@ -87,6 +91,7 @@ class Plan:
     is_done: bool
     may_lose: bool
     follows: bool = False
+    is_apart: bool = False
     blobs_left_out: int | None = 0
 
     @property
@@ -175,10 +180,11 @@ def _carry_out(
 def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     """Who goes on, and what may be lost; ``begun`` as above. Pure. Raises: StartRefused."""
     members = survey.members
-    chosen = {}
-    for text in only:
-        one = _chosen(text, members, may_be_new=begun > 0)
-        chosen[one.node] = one
+    if survey.is_learner and not begun:
+        named = [_learner_alone(survey.node, only)]
+    else:
+        named = [_chosen(text, members, may_be_new=begun > 0) for text in only]
+    chosen = {one.node: one for one in named}
     kept = set(chosen)
     if survey.node not in kept:
         raise StartRefused(
@@ -210,6 +216,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
         lost=lost,
         idle=tuple(member for member in others if member.node in lost or not follows),
         follows=follows,
+        is_apart=kept.isdisjoint(members.nodes),
         is_done=is_done,
         may_lose=any(
             len(kept & one.nodes) < len(one.members) - one.majority + 1 for one in survey.counted
@@ -228,6 +235,19 @@ def _chosen(text: str, members: MemberList, *, may_be_new: bool) -> Member:
         return Member(node=node, address=address)  # the log of one who knows more tells the rest
     names = ", ".join(member.node for member in members.members)
     raise StartRefused(f"--only: {text!r} is not a member: {names}")
+
+
+def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
+    """Its directory does not tell its address. Raises: StartRefused."""
+    name = node.partition("@")[0]
+    who, _, address = next(iter(only), "").partition("=")
+    if len(set(only)) == 1 and who in (name, node):
+        with suppress(ValueError):
+            return Member(node=node, address=str(parse_address(address)))
+    raise StartRefused(
+        f"{node} was not admitted yet: if the directory of any member is left, recover there without {name}, which joins "
+        f"afterwards. Only if none is: `--only {name}=HOST:PORT`, with its node port"
+    )
 
 
 def _own_directory(
@@ -361,6 +381,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
             sorted(node for node in seen - known if node.partition("@")[0] not in names)
         ),
         knows_more=identity.knows_more,
+        is_learner=last_index > 1 and identity.node not in known | lists.in_force.nodes,
     )
 
 

@@ -21,10 +21,10 @@ from sos.blob.layout import blob_path, prepare_directories
 from sos.catalog import keys
 from sos.catalog.codec import encode_formation
 from sos.catalog.commands import ReportHolders
-from sos.catalog.model import FormationRecord
+from sos.catalog.model import FormationRecord, NodeId
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
-from sos.cli.recover import _picture
+from sos.cli.recover import _picture, next_steps
 from sos.cli.rejoin import rejoin
 from sos.clock import ManualClock, SystemIds
 from sos.core.recovery import Survey, listed_members, recover
@@ -88,12 +88,17 @@ class _DyingDisk(SystemDisk):
         super().mkdir(path)
 
 
-def _member(path: Path, *, first: int = 1) -> FormationRecord:
-    """A member whose log goes on after its catalog; ``first``: where its journal begins."""
+def _member(path: Path, *, first: int = 1, is_listed: bool = True) -> FormationRecord:
+    """A member whose log goes on after its catalog; ``first``: where its journal begins.
+
+    ``is_listed``: else its list has another incarnation of it.
+    """
     disk = SystemDisk()
     directory = DataDirectory.create(disk, str(path), name="n1", ids=SystemIds())
     own, *others = formation().members
-    own = replace(own, name="n1", node=directory.identity.node)
+    own = replace(
+        own, name="n1", node=directory.identity.node if is_listed else NodeId(f"n1@{0:016x}")
+    )
     record = replace(formation(), members=(own, *others))
     directory.write_formed(cluster_id=record.cluster_id, record=encode_formation(record))
     store = CatalogStore.create(path / "catalog", record)
@@ -397,6 +402,24 @@ def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Pa
         damage(tmp_path / name)
         listed = listed_members(SystemDisk(), str(tmp_path / name), ManualClock())
         assert listed == frozenset(member.node for member in record.members)
+
+
+def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
+    """Decision 108: only alone, with its address, and told that it may lack writes and ends nobody."""
+    record = _member(tmp_path, is_listed=False)
+    run_only = partial(recover, SystemDisk(), str(tmp_path), clock=ManualClock(), is_sure=True)
+    own, other = "n1=10.0.0.1:7000", record.members[1].node
+    for only in (["n1"], ["n1=nowhere"], [own, other], [other], []):
+        with pytest.raises(StartRefused, match="Only if none is: `--only n1=HOST:PORT`"):
+            run_only(only)
+
+    survey, plan = run_only([own])
+
+    assert (plan.others, len(plan.lost)) == (f"{survey.node}=10.0.0.1:7000", 3)
+    assert any("MAY BE LOST" in line for line in _picture(survey, plan))
+    assert "they do not end" in next_steps(survey, plan)[-1]
+    _check_starts(tmp_path, APPLIED)
+    assert run_only([own])[1].is_done
 
 
 def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
