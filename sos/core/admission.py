@@ -181,7 +181,7 @@ def _steps(situation: Situation) -> Iterator[Step]:
         listed = _named(situation.members, newcomer.name)
         if listed is not None:
             if not listed.leaving:
-                yield _clear_place(listed, newcomer, situation)
+                yield clear_place(listed, newcomer, situation)
         elif may_enter(newcomer, situation):
             yield let_in(newcomer, situation)
         else:
@@ -206,7 +206,7 @@ def comes_back(name: str, situation: Situation) -> bool:
     return last is not None and not last.leaving
 
 
-def _clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
+def clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
     """The first entry: the old incarnation goes, for what it promised is forgotten (protocols.md 1.6, 3.3, 3.7)."""
     name, node = newcomer.name, NodeId(old.node)
     if newcomer.level < situation.level:

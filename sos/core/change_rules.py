@@ -17,6 +17,7 @@ from sos.core.admission import (
     Situation,
     Step,
     Wait,
+    clear_place,
     comes_back,
     let_in,
 )
@@ -110,7 +111,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     if node in situation.in_sync and situation.may_change:
         return _done(f"{name} at {address} is a member and in sync{_lost(node, situation)}")
     if node not in situation.connected:
-        return _stuck(f"{name} is a member; waiting for it to connect")
+        return _stuck(_why_away(member, situation))
     owed = situation.blobs_owed.get(node)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}"
     if owed is None:
@@ -125,13 +126,22 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     return _working(text, progress=progress, eta_s=situation.eta_s.get(node))
 
 
+def _why_away(member: Member, situation: Situation) -> str:
+    """An empty node may run in its place."""
+    newcomer = _newcomer_of(situation, member.name)
+    if newcomer is None:
+        return f"{member.name} is a member; waiting for it to connect"
+    step = clear_place(member, newcomer, situation)
+    return step.reason if isinstance(step, Wait) else step.why
+
+
 def _judge_remove(change: Change, situation: Situation) -> Verdict:
     name = change.name
     member = member_of(situation, name)
     if member is None:
         if any(one.name == name and one.asks for one in situation.newcomers.values()):
             return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
-        if any(removal.node.partition("@")[0] == name for removal in situation.removals):
+        if _was_removed(name, situation):
             return _done(f"{name} is no member{_two_left(situation)}")
         # A list without it may be in force before its removal is in the catalog.
         if not situation.may_change:
@@ -308,6 +318,9 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
     if member.address == address:
         if not situation.may_change:
             return _working(f"{name} is at {address}; waiting for a majority to store that")
+        newcomer = _newcomer_of(situation, name)
+        if newcomer is not None and newcomer.address == address and not member.leaving:
+            return _done(f"{name} is at {address}, and the empty node there takes its place")
         return _done(f"{name} is at {address}; start it with --listen {address}")
     return _working(
         f"{name} moves to {address}",
@@ -430,6 +443,10 @@ def _newcomer_of(situation: Situation, name: str) -> Newcomer | None:
     return next((one for one in situation.newcomers.values() if one.name == name), None)
 
 
+def _was_removed(name: str, situation: Situation) -> bool:
+    return any(removal.node.partition("@")[0] == name for removal in situation.removals)
+
+
 def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | None:
     owners = (
         m.name
@@ -469,7 +486,16 @@ def _lost(node: NodeId, situation: Situation) -> str:
 
 
 def _unknown(name: str, situation: Situation) -> str:
+    """Why nothing can be done with a name that the list does not have."""
+    newcomer = _newcomer_of(situation, name)
+    if newcomer is not None:
+        return (
+            f"{name} at {newcomer.address} only waits to be admitted: `sos member add {name}={newcomer.address}` lets it in; "
+            "else stop it, or start it with another --listen"
+        )
     names = ", ".join(member.name for member in situation.members.members)
+    if _was_removed(name, situation):
+        return f"{name} was removed; members are {names}: `sos member add` lets a node in"
     return f"unknown member {name}; members are {names}"
 
 

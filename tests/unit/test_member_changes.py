@@ -527,6 +527,34 @@ def test_who_is_between_its_two_entries_is_where_it_says() -> None:
     assert "is the address of n1" in taken.reason
 
 
+def test_an_empty_node_that_runs_is_not_waited_for_or_to_be_started() -> None:
+    """Before the first entry the list has the old incarnation, which never connects again."""
+    (newcomer,) = _newcomer("n3")["newcomers"].values()
+    empty = replace(newcomer, node=NodeId(f"n3@{7:016x}"))
+    healing = _away("n3", 0, newcomers={empty.node: empty})
+
+    added = judge(Change(action=Action.ADD, name="n3", address=empty.address), healing)
+    moved_there = judge(Change(action=Action.MOVE, name="n3", address=empty.address), healing)
+
+    assert added.answer.step.startswith("n3 came back without its data")
+    assert added.step is None
+    assert moved_there.answer.state is ChangeState.DONE
+    assert "start it" not in moved_there.answer.reason
+
+
+def test_who_waits_or_was_removed_is_no_unknown_member() -> None:
+    """`sos member list` shows the one, and showed the other."""
+    gone = (Removal(node=_node("n5"), leaving=True),)
+    situation = _situation("n1", "n2", "n3", removals=gone, **_newcomer("n4"))
+    move = Change(action=Action.MOVE, name="n4", address="10.0.0.9:7000")
+    for change in (move, _remove("n4"), _replace("n4", "n9")):
+        answer = judge(change, situation).answer
+        assert answer.state is ChangeState.REFUSED
+        assert "n4 at 10.0.0.4:7000 only waits to be admitted" in answer.reason
+    for change in (replace(move, name="n5"), _replace("n5", "n9")):
+        assert "n5 was removed" in judge(change, situation).answer.reason
+
+
 def test_a_new_machine_at_the_old_address_is_told_its_two_ways() -> None:
     """Two members cannot have one address, also for a moment; that alone helps nobody."""
     change = replace(_replace("n3", "n4"), address=_member("n3").address)
