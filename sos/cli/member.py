@@ -64,6 +64,10 @@ def list_members(admin: Address, as_json: bool) -> None:
     if body["cluster_id"] is None:
         why = "; ".join(body["waiting"]) or "it is starting"
         fail(f"the node at {admin} takes part in no cluster ({why}): ask another with --admin")
+    if not body["members"]:
+        fail(
+            f"the node at {admin} is no member yet, and cannot tell who is: ask another with --admin"
+        )
     rows: list[dict[str, Any]] = [*body["members"], *body.get("waiting_nodes", ())]
     if as_json:
         click.echo(json.dumps(rows, indent=2))

@@ -157,6 +157,17 @@ def test_a_node_without_a_cluster_lists_nobody(monkeypatch: pytest.MonkeyPatch) 
     assert "waiting for n1" in done.stderr
 
 
+def test_a_node_that_waits_to_be_admitted_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It knows its cluster, and no leader tells it the members."""
+    status = waiting_status(node="n4@1", waiting=(), is_damaged=False) | {"cluster_id": "00"}
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    done = CliRunner().invoke(member, ["list"])
+
+    assert (done.exit_code, done.stdout) == (1, "")
+    assert "is no member yet" in done.stderr
+
+
 def test_ctrl_c_says_that_repeating_goes_on(run: Callable[..., Result]) -> None:
     """Safe to interrupt."""
     done = run([_answer("working", step="x"), KeyboardInterrupt()], "remove", "n3")
