@@ -90,8 +90,12 @@ def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) 
 
 
 def _follow(console: Console, admin: Address, request: str) -> list[dict[str, Any]]:
-    """Until every node ended its pass, or is silent for too long; the last rows."""
+    """Until every node ended its pass, or is silent for too long; the last row of each.
+
+    Also of one that is no member by then: so it goes, for a while, with one whose catalog the pass found damaged.
+    """
     started = heard = time.monotonic()
+    last: dict[str, dict[str, Any]] = {}
     with LiveLine(console) as line:
         while True:
             try:
@@ -106,9 +110,10 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
                 started = time.monotonic()
                 if started - heard > _SILENT_S_MAX:
                     fail(f"the node at {admin} has not come back to its cluster: see `sos status`")
+            last |= {row["name"]: row for row in rows}
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:
-                return rows
+                return list(last.values())
             line.show("; ".join(_at(row) for row in waiting) or "asking")
             time.sleep(_ASK_S)
 
@@ -151,7 +156,10 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     for row in rows:
         name = row["name"]
         if not _knows(row, request) or not row.get("is_done"):
-            problems.append(f"{name}: not scrubbed: not reached, or it stopped in the middle")
+            problems.append(
+                f"{name}: not scrubbed: not reached, or it stopped in the middle, as it does for a "
+                "damaged catalog: see `sos status` there, and ask again once it is in sync"
+            )
         elif row.get("error"):
             problems.append(f"{name}: not scrubbed to the end: {row['error']}")
         elif row.get("unrepaired", 0) > row.get("damaged_blobs", 0):

@@ -20,7 +20,7 @@ from rich.console import Console
 
 from sos.cli.presign import presign
 from sos.cli.progress import READY, Progress, node_state
-from sos.cli.scrub import _follow
+from sos.cli.scrub import _follow, _problems
 from sos.cli.status import render, show
 from sos.config import Address
 from sos.core.status import waiting_status
@@ -369,6 +369,23 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
         assert _follow(Console(file=io.StringIO()), admin.admin, "r") == [done]
     finally:
         admin.close()
+
+
+def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That one stands in no list until it is admitted again: the command ended with 0, and without a word of it."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    begun = done | {"name": "n2", "is_done": False}
+    admin = _Admin("n1", [{"nodes": [done, begun]}, {"nodes": [done]}])
+    try:
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+    finally:
+        admin.close()
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
 
 
 def _body(**changes: object) -> dict[str, Any]:
