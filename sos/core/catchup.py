@@ -23,6 +23,9 @@ _RETRY_S: Final = 1.0
 _RETRY_S_MAX: Final = 30.0
 # Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
 _LOW_RETRY_S: Final = 120.0
+# Bad copies that made no good one may have met a read error, or too little room: again after 1, 4 and 16 minutes.
+_LOST_RETRY_S: Final = 60.0
+_LOST_RETRY_TIMES: Final = 4
 _FEW_BLOBS: Final = 256  # cost little to go through, and one may replace a bad copy
 _COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
@@ -55,7 +58,7 @@ class MemberView:
 
 
 class _Lost(NamedTuple):
-    """What a member owes that nobody has: bad copies are tried once for each such state."""
+    """What a member owes that nobody has: bad copies are tried at once for each such state, then seldom."""
 
     blobs: int = 0
     size_bytes: int = 0
@@ -71,7 +74,7 @@ class _Care:
     compared_listed: bool = True
     owed_since: float | None = None
     lost: _Lost = field(default_factory=_Lost)
-    is_lost_tried: bool = False  # by a job that began since ``lost`` is as it is
+    lost_pause_s: float = 0.0  # grows with each job that began since ``lost`` is as it is
     job_lacked_room: bool = False  # when it began: its own copy may make the disk low, each time
     job_id: int | None = None
     job_compares: bool = False
@@ -103,7 +106,7 @@ class _Care:
         if lost.blobs > self.lost.blobs:  # a scrub may wait for it
             self.retry_soon(now)
         if lost != self.lost or (self.job_lacked_room and not member.is_disk_low):
-            self.lost, self.is_lost_tried = lost, False
+            self.lost, self.lost_pause_s = lost, 0.0
 
     def note(self, progress: dict[str, Any], now: float) -> None:
         self.progress = progress
@@ -186,7 +189,8 @@ class CatchUp:
             for other in self._care.values()
         )
         owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        owes |= member.owes_only_lost and not care.is_lost_tried  # bad copies may make a good one
+        # Bad copies may make a good one.
+        owes |= member.owes_only_lost and now - care.ended >= care.lost_pause_s
         rest_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
         rests = member.is_disk_low and now - care.ended < rest_s
         return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
@@ -202,7 +206,8 @@ class CatchUp:
             if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
                 care.compared_listed = is_listed
-            care.is_lost_tried &= is_done
+            if not is_done:
+                care.lost_pause_s = 0.0
             failed = values.get("failed", 0) if is_done else 0
             if failed:
                 care.owed_since = float("-inf")  # no write that is still under way
@@ -225,7 +230,8 @@ class CatchUp:
         if care.job_id is None:
             care.retry_at = now + _RETRY_S
         else:
-            care.is_lost_tried |= member.owes_only_lost
+            if member.owes_only_lost:
+                care.lost_pause_s = max(_LOST_RETRY_TIMES * care.lost_pause_s, _LOST_RETRY_S)
             log.info("core.resync.started", member=member.node, full=is_full)
 
     def progress(self, job_id: int, values: dict[str, Any]) -> None:

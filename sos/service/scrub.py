@@ -386,7 +386,7 @@ class Scrub:
             await asyncio.sleep(_SETTLE_S)
 
     async def _try_damaged(self) -> None:
-        """The leader has each tried once, and then once an hour: a person may have put a file back since."""
+        """The leader has each tried ever more seldom: a person may have put a file back since."""
         blobs = self._damaged.blobs
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(self._repair_s_max):

@@ -191,7 +191,7 @@ def test_blobs_that_nobody_has_are_nothing_to_wait_for() -> None:
     assert bed.started[-1] == {"node": N2, "full": False}
 
 
-def test_what_was_lost_is_asked_for_once_and_its_member_stays_in_sync() -> None:
+def test_what_was_lost_is_asked_for_at_once_and_its_member_stays_in_sync() -> None:
     """Bad copies may make a good one: that waited for the comparison of the next hour."""
     bed = Bed()
     bed.update(BACK)
@@ -202,9 +202,23 @@ def test_what_was_lost_is_asked_for_once_and_its_member_stays_in_sync() -> None:
         bed.update(lost)
         bed.ends[count](True, {"failed": count})
         assert bed.care.is_in_sync(lost)
-        bed.update(lost, after_s=100)
+        bed.update(lost, after_s=50)
 
         assert bed.started[1:] == count * [{"node": N2, "full": False}]
+
+
+def test_what_was_lost_is_asked_for_again_ever_more_seldom() -> None:
+    """An attempt that met a read error, or ran out of room, was the last one before the next hour."""
+    bed, lost = Bed(), replace(BACK, blobs_owed=1, owes_only_lost=True)
+    minutes = []
+    for minute in range(150):
+        bed.update(lost, after_s=60)
+        if bed.ends:
+            bed.ends.pop()(True, {"failed": 1})
+            minutes.append(minute)
+        assert bed.care.is_in_sync(lost)
+
+    assert minutes == [0, 1, 5, 21, 60, 120]
 
 
 def test_an_attempt_that_makes_the_disk_low_is_no_reason_for_the_next() -> None:
@@ -217,7 +231,7 @@ def test_an_attempt_that_makes_the_disk_low_is_no_reason_for_the_next() -> None:
     bed.update(replace(lost, is_disk_low=True))
     bed.ends[1](True, {"failed": 1})
 
-    bed.update(lost, after_s=100)
+    bed.update(lost, after_s=50)
 
     assert len(bed.started) == 2
 
