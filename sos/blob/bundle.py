@@ -25,10 +25,17 @@ from sos.blob.turns import Lull, Pace, any_moment, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc64nvme
 from sos.errors import Corruption, DiskFull, Unavailable
-from sos.limits import KIB, RESYNC_BLOB_BYTES, RESYNC_BUNDLE_BLOB_BYTES, RESYNC_BUNDLE_BLOBS
+from sos.limits import (
+    KIB,
+    RESYNC_BATCH_BLOBS,
+    RESYNC_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOBS,
+)
 from sos.telemetry import log
 
 ROUTE: Final = "/small"
+_LACKING_ROUTE: Final = "/lacking"
 # A piece wakes both gateways, which costs more than the bytes of a blob; clients have a turn after each.
 _PIECE_BYTES: Final = 512 * KIB
 
@@ -45,6 +52,7 @@ class BundleServer:
     """Gives bundles of this node's replicas. Route ``POST /small``: ids, one after the other.
 
     The answer has for each blob that is here its id, then its bytes; who asks knows how many. No piece ends inside a blob.
+    ``POST /lacking`` takes ids, too, and answers with those of which there is no file here, good or bad.
     """
 
     def __init__(self, files: BlobFiles, *, pace: Pace = at_once, lull: Lull = any_moment) -> None:
@@ -54,6 +62,19 @@ class BundleServer:
 
     def serve(self, server: PeerServer) -> None:
         server.add_route("POST", ROUTE, partial(self._bundle, server))
+        server.add_route("POST", _LACKING_ROUTE, self._lacking)
+
+    async def _lacking(self, exchange: PeerExchange) -> None:
+        received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
+        if received is None:
+            return
+        lacking = b"".join(await self._files.without_trace(split_ids(received)))
+
+        async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
+            if lacking:
+                yield lacking, crc64nvme(lacking)
+
+        await exchange.answer_body(pieces())
 
     async def _bundle(self, server: PeerServer, exchange: PeerExchange) -> None:
         received = await receive_ids(exchange, RESYNC_BUNDLE_BLOBS)
@@ -118,6 +139,33 @@ class BundleReader:
             for holder in holders
             if holder.node != self._self_id and not self._peers.is_suspect(holder.node)
         )
+
+    async def nowhere(
+        self, members: Sequence[PeerAddress], blob_ids: Sequence[BlobId]
+    ) -> frozenset[BlobId]:
+        """Those of which there is no file, good or bad, here or at any of ``members`` that is up; none if one does not say."""
+        left = frozenset(await self._files.without_trace(blob_ids))
+        for member in members:
+            if left and member.node != self._self_id and not self._peers.is_down(member):
+                try:
+                    left &= await self._lacking_at(member, left)
+                except (Unavailable, Corruption):
+                    return frozenset()
+        return left
+
+    async def _lacking_at(self, member: PeerAddress, asked: frozenset[BlobId]) -> frozenset[BlobId]:
+        """Raises: Unavailable, Corruption."""
+        question = b"".join(sorted(asked))
+        async with (
+            self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
+            aclosing(answer.body()) as body,
+        ):
+            received = bytearray()
+            async for piece, _ in body:
+                received += piece
+                if not piece or len(received) > len(question):
+                    raise Corruption("not a list of blobs that were asked for")
+            return frozenset(split_ids(received))
 
     async def pull(
         self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], *, pace: Pace = at_once

@@ -199,6 +199,11 @@ class BlobFiles:
             lambda: [b for b in self._absent(blob_ids) if not self._begun.has(b)]
         )
 
+    async def without_trace(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        """As ``not_begun``, and no bad copy either. The quarantine last: a file may move there meanwhile."""
+        absent = await self.not_begun(blob_ids)
+        return await self._threads.submit(lambda: [b for b in absent if not any(self._bad.of(b))])
+
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
         """Those of ``blob_ids`` that are here, sound and not larger than ``bytes_max``, at most one block."""
         return await self._bulk.submit(

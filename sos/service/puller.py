@@ -160,7 +160,9 @@ class Puller:
             wanted += self._access.peek(_named_among(blobs[start : start + ROWS]))
         named = {record.blob for record, _ in wanted}
         yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
-        pulling = _Pulling(iter(self._groups(wanted)))
+        nowhere = await self._nowhere(wanted)
+        pulling = _Pulling(iter(self._groups([w for w in wanted if w.record.blob not in nowhere])))
+        pulling.add(*(Pulled(blob, is_here=False) for blob in sorted(nowhere)))
         workers = [asyncio.create_task(self._work(pulling)) for _ in range(RESYNC_PARALLEL)]
         try:
             while workers or pulling.done:
@@ -178,6 +180,16 @@ class Puller:
             for worker in workers:
                 worker.cancel()
             await asyncio.gather(*workers, return_exceptions=True)
+
+    async def _nowhere(self, wanted: Sequence[_Named]) -> frozenset[BlobId]:
+        """Blobs without a holder of which not even a bad copy is left: to find that out one by one takes minutes for thousands."""
+        unheld = [record.blob for record, holders in wanted if not self._members.has_any(holders)]
+        if len(unheld) <= RESYNC_PARALLEL:
+            return frozenset()
+        nowhere = await self._bundles.nowhere(self._members.all(), unheld)
+        if nowhere:
+            log.warning("resync.blobs.nowhere", blobs=len(nowhere))
+        return nowhere
 
     def _groups(self, wanted: Sequence[_Named]) -> list[_Group]:
         """What is asked for together: small blobs of the same holders, every other blob alone."""

@@ -1435,6 +1435,28 @@ def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path
     run(tmp_path, 2, test)
 
 
+def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
+    """An older release does not know the question; a bad copy may have sound blocks."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        await target.put(blob(1), body(20_000))
+        await source.put(blob(2), body(20_000))
+        bad = await source.put(blob(3), body(20_000))
+        flip(source.file(blob(3)), 5)
+        assert await source.files.quarantine(blob(3), size_bytes=20_000, crc64=bad.crc64)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        members, asked = [source.address, target.address], [blob(n) for n in (1, 2, 3, 4)]
+        assert await bundles.nowhere(members, asked) == frozenset()
+
+        BundleServer(source.files).serve(source.server)
+
+        assert await bundles.nowhere(members, asked) == {blob(4)}
+        assert await bundles.nowhere(members, asked[:3]) == frozenset()
+
+    run(tmp_path, 2, test)
+
+
 def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Path) -> None:
     """Scenario 57: a leader that is cut off still asks for it when the next one does."""
 

@@ -181,6 +181,22 @@ def test_a_loss_is_tried_though_an_earlier_one_is_deleted_in_that_moment(run: Ru
     assert run.cluster.world.counts["scrub.replica.lost"] == 6
 
 
+def test_many_blobs_of_which_no_file_is_left_are_not_asked_for_one_by_one(run: Run) -> None:
+    """With thousands, each comparison took a minute, and a change of members several of those."""
+    mendable = _store(run, "key", MIB + 1000)
+    for number in range(20):
+        run.put(f"gone-{number}", _BLOB_BYTES)
+    run.until(run.cluster.is_whole)
+    for machine in run.cluster.machines.values():
+        for path in _files(run) - {mendable}:
+            machine.disk.lose_file(machine.blobs + path.removeprefix(run.machine.blobs))
+    _rot_everywhere(run, mendable, (0, 1, 1))
+
+    assert _scrub(run) == [20, 20, 20]
+
+    assert not run.cluster.world.counts["resync.blob.failed"]
+
+
 def test_a_scrub_finds_a_lost_blob_that_was_put_back(run: Run) -> None:
     """P7: from a backup, by hand. `sos scrub --now` went on advising to delete the object."""
     path, disk = _store(run, "key"), run.machine.disk

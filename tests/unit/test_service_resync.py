@@ -158,6 +158,9 @@ class FakeBundles:
     def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
         return tuple(holder for holder in holders if holder.node != N2)
 
+    async def nowhere(self, *_: object) -> frozenset[BlobId]:
+        return frozenset()
+
     async def pull(
         self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], **_: object
     ) -> frozenset[BlobId]:
