@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -63,12 +63,13 @@ class Damaged:
     async def find_names(self, *, anew: bool = False) -> None:
         """Look through all keys, if the list changed: no row leads from a blob to its objects. Raises: Unavailable.
 
-        ``anew``: also if it did not; objects that share a blob come and go.
+        ``anew``: also if it did not; objects that share a blob come and go. Only then the log names again what it has named.
         """
         wanted = frozenset(self._blobs)
         if wanted == self._named and not anew:
             return
         found: list[str] = []
+        told = frozenset(() if anew else self._objects)
         uploads = await self._find_uploads(wanted) if wanted else set()
         sought = wanted | uploads
         for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
@@ -77,23 +78,25 @@ class Damaged:
                 versions, after = self._access.peek(
                     partial(_objects, bucket.bucket_id, sought, after)
                 )
-                found += [self._tell(bucket, key, version) for key, version in versions]
+                found += [self._tell(bucket, key, version, told) for key, version in versions]
                 await asyncio.sleep(0)  # requests go first
         for upload in sorted(uploads):
             if (name := self._access.peek(partial(_unfinished, upload))) is not None:
-                log.error("scrub.upload.damaged", upload=name)
+                if name not in told:
+                    log.error("scrub.upload.damaged", upload=name)
                 found.append(name)
         self._objects, self._named = found, wanted
 
-    def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber) -> str:
-        """Log it, and name it. Where keys have versions, neither a new one nor a delete marker lets go of the damaged one."""
-        if bucket.versioning is Versioning.NEVER:
-            log.error("scrub.object.damaged", bucket=bucket.name, key=key)
-            return f"{bucket.name}/{key}"
-        secret = self._access.peek(lambda view: view.formation().token_secret)
-        called = self._version_id(secret, version)
-        log.error("scrub.object.damaged", bucket=bucket.name, key=key, version_id=called)
-        return f"{bucket.name}/{key} (only its version {called})"
+    def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber, told: Set[str]) -> str:
+        """Name it, and log it if that is news. Where keys have versions, neither a new one nor a delete marker lets go of the damaged one."""
+        name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
+        if bucket.versioning is not Versioning.NEVER:
+            secret = self._access.peek(lambda view: view.formation().token_secret)
+            fields["version_id"] = called = self._version_id(secret, version)
+            name += f" (only its version {called})"
+        if name not in told:
+            log.error("scrub.object.damaged", **fields)
+        return name
 
     async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
         """Whose parts the blobs are: objects in parts name their upload."""

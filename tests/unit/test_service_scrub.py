@@ -28,6 +28,7 @@ from sos.errors import FatalStop, Unavailable
 from sos.limits import KIB, MIB
 from sos.s3.version_ids import version_id
 from sos.service.access import CatalogAccess
+from sos.service.damaged import Damaged
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import Position, Remembered, ScrubMemory
 from tests.unit.catalog_samples import Log, create_bucket, formation, inline_body, put, run
@@ -391,6 +392,26 @@ def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) 
         assert values["damaged_objects"] == ["bucket/object-1"]
 
     bed.run(work())
+
+
+def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
+    bed: Bed, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """While a person deleted thousands, each node wrote all the others into its log every five seconds."""
+
+    async def work() -> None:
+        damaged = Damaged(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
+        for number in (1, 2):
+            await bed.store(number, 20 * KIB, holders=())
+            damaged.note(blob(number), bed.catalog.rows[blob(number)])
+        await damaged.find_names()
+        damaged.note(blob(1), None)
+        await damaged.find_names()
+        assert damaged.shown[1] == ["bucket/object-2"]
+
+    bed.run(work())
+
+    assert "".join(capfd.readouterr()).count("scrub.object.damaged") == 2
 
 
 def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
