@@ -113,8 +113,8 @@ class _Unheld:
 
     def __init__(self, tried_before: Set[BlobId]) -> None:
         self.tried: set[BlobId] = set()
+        self.again: list[BlobId] = []  # of those that were tried before
         self._tried_before = tried_before
-        self._again = 0
 
     def is_due(self, blob: BlobId) -> bool:
         """Asked once for each."""
@@ -122,8 +122,10 @@ class _Unheld:
             self.tried.add(blob)
         if blob not in self._tried_before:
             return True
-        self._again += 1
-        return self._again <= _AGAIN_MAX
+        if len(self.again) >= _AGAIN_MAX:
+            return False
+        self.again.append(blob)
+        return True
 
 
 class Resync:
@@ -183,13 +185,18 @@ class Resync:
                     asking.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise _first(group_error) from group_error
-        if not full:
-            known = self._members.of(frozenset(self._unheld))
-            self._unheld = {one.node: self._unheld[one.node] for one in known}
-            self._unheld[node] = unheld.tried
         # What the member reported is answered before it is visible, and the core acts on what it sees.
         await self._access.read(lambda _: None)
+        if not full:
+            self._remember(node, unheld)
         return progress.values()
+
+    def _remember(self, node: NodeId, unheld: _Unheld) -> None:
+        """Where one was made at a later attempt, what hindered it has passed: all the others are due again."""
+        holders = self._access.peek(lambda view: [view.holders(blob) for blob in unheld.again])
+        known = self._members.of(frozenset(self._unheld))
+        self._unheld = {one.node: self._unheld[one.node] for one in known}
+        self._unheld[node] = set() if any(map(self._members.has_any, holders)) else unheld.tried
 
     async def _ask(
         self, member: PeerAddress, sizes: dict[BlobId, int], progress: _Progress

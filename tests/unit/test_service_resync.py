@@ -696,3 +696,19 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
         assert await tried(full=False) < 100
 
     asyncio.run(passes())
+
+
+def test_once_a_blob_that_nobody_held_is_made_after_all_the_others_are_tried_again() -> None:
+    """Room came back, or a disk reads again: thousands were made 32 at a time, with up to half a minute in between."""
+    bed, count = Bed(), 100
+    bed.catalog.name(*range(1, count + 1), holders=())
+    bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
+
+    async def passes() -> None:
+        for _ in range(3):
+            await bed.resync.run(N2, full=False, report=bed.progress.append)
+            bed.disk.errors = {}
+
+    asyncio.run(passes())
+
+    assert bed.catalog.owes == {}
