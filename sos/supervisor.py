@@ -329,7 +329,13 @@ class _Reviver:
         now, code = time.monotonic(), node.exit_code
         is_noted = os.path.exists(os.path.join(node.config.node.data, DAMAGE_NOTE_NAME))
         helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and is_noted)
-        if not helps or now - self._started.get(code, -inf) < _REVIVAL_CALM_S:
+        is_again = helps and now - self._started.get(code, -inf) < _REVIVAL_CALM_S
+        if is_again:
+            do = "check its disk" if code == EXIT_DAMAGE else "give it more memory or descriptors"
+            sys.stderr.write(
+                f"sos: the node ended with {code} twice within a minute, and stays down: {do}\n"
+            )
+        if is_again or not helps:
             self._supervision.finish(code)
             return
         self._started[code] = now

@@ -171,8 +171,9 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     if count:
         problems.append(
             f"{count} blobs are damaged on all members; a node that was removed, or left out by `sos recover`, may still "
-            "have them: `sos rejoin DIR` there, start it, `sos member add`. Else, unless a GET still answers, write these objects "
-            "again, or delete them: " + (", ".join(objects) or "not known yet")
+            "have them: `sos rejoin DIR` there, start it, `sos member add`. Wait while `sos scrub` shows their number falling. "
+            "Else, unless a GET still answers, write these objects again, or delete them: "
+            + (", ".join(objects) or "not known yet")
         )
     return problems
 

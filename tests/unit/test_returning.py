@@ -306,7 +306,7 @@ def test_what_a_person_asked_for_is_no_damage(tmp_path: Path) -> None:
 
 
 def test_the_supervisor_starts_a_noted_node_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """After damage, only with a note; after a shortage; and not again and again."""
     config = _config(tmp_path)
@@ -335,6 +335,7 @@ def test_the_supervisor_starts_a_noted_node_once(
     reviver.on_dead(node)
     reviver.on_dead(node)
     assert (len(starts), ends[3:]) == (2, [EXIT_SHORT])
+    assert capsys.readouterr().err.count("twice within a minute") == 2
 
 
 def _asides(path: Path) -> list[str]:
