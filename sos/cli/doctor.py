@@ -168,7 +168,9 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
             )
             continue
         yield Finding(
-            severity=Severity.AT_RISK, what=warning, do="the line says what has to be corrected"
+            severity=Severity.AT_RISK,
+            what=warning,
+            do="correct what the line names; if it tells of work under way, wait",
         )
 
 
