@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sos.blob.aligned import block_buffer
+from sos.blob.connection import deadline
 from sos.blob.exchange import PeerExchange
 from sos.blob.fetch import least_busy
 from sos.blob.files import BlobFiles
@@ -27,6 +28,7 @@ from sos.checksum import crc64nvme
 from sos.errors import Corruption, DiskFull, Unavailable
 from sos.limits import (
     KIB,
+    PEER_DEAD_S,
     RESYNC_BATCH_BLOBS,
     RESYNC_BLOB_BYTES,
     RESYNC_BUNDLE_BLOB_BYTES,
@@ -157,6 +159,7 @@ class BundleReader:
         """Raises: Unavailable, Corruption."""
         question = b"".join(sorted(asked))
         async with (
+            deadline(PEER_DEAD_S),  # nothing is pulled meanwhile, and the leader hears no word
             self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
             aclosing(answer.body()) as body,
         ):

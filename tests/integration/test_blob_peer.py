@@ -1457,6 +1457,27 @@ def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
+def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 34: the leader gave the batch up first, each time, and with it the blobs that a sound member could give."""
+    monkeypatch.setattr("sos.blob.bundle.PEER_DEAD_S", 0.05)
+
+    async def stand_still(exchange: PeerExchange) -> None:
+        await receive_ids(exchange, 1)
+        await asyncio.Event().wait()
+
+    async def test(made: list[Node]) -> None:
+        stalled, target = made
+        stalled.server.add_route("POST", "/lacking", stand_still)
+        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+
+        async with asyncio.timeout(10):
+            assert await bundles.nowhere([stalled.address], [blob(1)]) == frozenset()
+
+    run(tmp_path, 2, test)
+
+
 def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Path) -> None:
     """Scenario 57: a leader that is cut off still asks for it when the next one does."""
 
