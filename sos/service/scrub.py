@@ -133,13 +133,14 @@ class Scrub:
         self._is_free.clear()
         self._now = position = Position()
         self._start_rate("now")
+        known = frozenset(self._damaged.blobs)
         telling = asyncio.get_running_loop().create_task(self._tell(report))
         try:
             await self._read_all(position, None)
             self._now = None
             self._passed(position)
             await self._add_up_records()
-            await self._wait_repaired()
+            await self._wait_repaired(known)
         finally:
             self._now = None
             self._running = "resting"
@@ -365,16 +366,16 @@ class Scrub:
         )
 
     # --- what becomes of it -----------------------------------------------------------------------
-    async def _wait_repaired(self) -> None:
-        """Until every find is made again, forgotten, or damaged everywhere; not for ever."""
+    async def _wait_repaired(self, known: Set[BlobId]) -> None:
+        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass); not for ever."""
         hoped_at = self._clock.monotonic()  # when some find had a good copy last
         end = hoped_at + self._repair_s_max
-        tried = await self._try_damaged()
+        await self._try_damaged()
         while True:
             await self._settle()
             now = self._clock.monotonic()
             if all(blob in self._damaged for blob in self._open):
-                if now >= min(hoped_at + self._mending_s(tried), end):
+                if now >= min(hoped_at + self._mending_s(known), end):
                     await self._damaged.find_names(anew=True)
                     return
             elif now >= end:
@@ -384,10 +385,9 @@ class Scrub:
                 hoped_at = now
             await asyncio.sleep(_SETTLE_S)
 
-    async def _try_damaged(self) -> Set[BlobId]:
-        """Which ones were tried. The leader has that done ever more seldom: a person may have put a file back since."""
+    async def _try_damaged(self) -> None:
+        """The leader has each tried ever more seldom: a person may have put a file back since."""
         blobs = self._damaged.blobs
-        tried: set[BlobId] = set()
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(self._repair_s_max):
                 for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
@@ -396,11 +396,9 @@ class Scrub:
                         async for _ in outcomes:
                             pass
                     await self._access.read(lambda _: None)  # a report is answered before it shows
-                    tried.update(batch)
-        return tried
 
     def _mending_s(self, tried: Set[BlobId]) -> float:
-        """How long a resync may take to put the open finds together from bad copies; it would do no better for ``tried``."""
+        """How long a resync may take to put the open finds together from bad copies; nobody asks again for ``tried``."""
         sizes = [one.size_bytes for blob, one in self._open.items() if blob not in tried]
         return _MENDING_BEGINS_S + sum(sizes) / _MENDING_BYTES_S if sizes else 0.0
 

@@ -394,6 +394,28 @@ def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) 
     bed.run(work())
 
 
+def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(bed: Bed) -> None:
+    """P7: another member may have the room for it. `sos scrub --now` called it damaged on all members meanwhile."""
+    scrub = bed.make(repair_s_max=10.0, start_s=60.0)
+    watching: list[asyncio.Task[Any]] = []
+
+    def lose(name: BlobId) -> None:
+        loop = asyncio.get_running_loop()
+        bed.drop_holder(name)
+        watching.append(loop.create_task(scrub.run_paced(bed.reports.append)))  # lists it at once
+        loop.call_later(0.2, bed.repair, name)
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB, holders=(N1,))
+        _flip(bed.path(1), 5)
+        bed.on_lost = lose
+        return await scrub.run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["damaged_blobs"]) == (1, 0)
+
+
 def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
     bed: Bed, capfd: pytest.CaptureFixture[str]
 ) -> None:
