@@ -358,7 +358,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     if use is not Use.CATALOG:
         with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
             _scan(journal, lists, applied + 1)
-            last_index = journal.last_index
+            last_index = max(journal.last_index, applied)  # it follows an installed copy
             known |= {node for one in lists.recorded for node in one.nodes}
             lists.applied(min(journal.getRaftCommitIndex(), last_index))
     lacks_after = None

@@ -88,8 +88,10 @@ class _DyingDisk(SystemDisk):
         super().mkdir(path)
 
 
-def _member(path: Path, *, first: int = 1, is_listed: bool = True) -> FormationRecord:
-    """A member whose log goes on after its catalog; ``first``: where its journal begins.
+def _member(
+    path: Path, *, first: int = 1, last: int = LAST, is_listed: bool = True
+) -> FormationRecord:
+    """A member whose log goes on after its catalog; ``first``, ``last``: where its journal begins and ends.
 
     ``is_listed``: else its list has another incarnation of it.
     """
@@ -113,7 +115,7 @@ def _member(path: Path, *, first: int = 1, is_listed: bool = True) -> FormationR
         incarnation=directory.identity.incarnation,
         segment_bytes=MIB,
     )
-    for index in range(first, LAST + 1):
+    for index in range(first, last + 1):
         journal.add(NO_OP, index, int(index > 1))
     journal.setCurrentTerm(1, None)
     journal.close()
@@ -420,6 +422,21 @@ def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
     assert "they do not end" in next_steps(survey, plan)[-1]
     _check_starts(tmp_path, APPLIED)
     assert run_only([own])[1].is_done
+
+
+def test_a_learner_goes_on_that_died_right_after_it_installed_a_copy(tmp_path: Path) -> None:
+    """Decision 108: its journal is still empty, and its catalog has everything. It was refused as no member."""
+    _member(tmp_path, last=1, is_listed=False)
+    entries = ((NO_OP, APPLIED - 1, 1), (NO_OP, APPLIED, 1))
+    with closing(CatalogStore.open(tmp_path / "catalog")) as store:
+        store.copy_snapshot(tmp_path / "copy")
+        point = SnapshotPoint(index=APPLIED, term=1, entries=entries)
+        store.install_snapshot(tmp_path / "copy", encode_point(point))
+
+    only = ["n1=10.0.0.1:7000"]
+    survey, plan = recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=True)
+
+    assert (plan.is_apart, survey.salvage, survey.last_index) == (True, None, APPLIED)
 
 
 def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
