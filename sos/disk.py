@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
-from sos.errors import DISK_FAULT_ERRNOS, EXIT_DISK, DiskFull, FatalStop, StartRefused
+from sos.errors import DISK_FAULT_ERRNOS, EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
@@ -117,7 +117,9 @@ class Disk(Protocol):
         """The names in ``path``, sorted."""
         ...
 
-    def exists(self, path: str) -> bool: ...
+    def exists(self, path: str) -> bool:
+        """Raises: OSError, of a shortage."""
+        ...
 
     def is_directory(self, path: str) -> bool: ...
 
@@ -242,6 +244,17 @@ class SystemLock:
             os.close(fd)
 
 
+def name_exists(path: str | os.PathLike[str]) -> bool:
+    """As ``os.path.lexists``, which also says no where the kernel lacks memory to look. Raises: OSError, of a shortage."""
+    try:
+        os.lstat(path)
+    except OSError as error:
+        if is_shortage(error):
+            raise
+        return False
+    return True
+
+
 class SystemLooks:
     """What the machine's file systems tell without being changed: the half of ``Disk`` that a verification shares."""
 
@@ -249,7 +262,7 @@ class SystemLooks:
         return sorted(os.listdir(path))
 
     def exists(self, path: str) -> bool:
-        return os.path.lexists(path)
+        return name_exists(path)
 
     def is_directory(self, path: str) -> bool:
         return os.path.isdir(path) and not os.path.islink(path)

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
-from sos.errors import FatalStop
+from sos.errors import SHORTAGE_ERRNOS, FatalStop, Unavailable
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -30,7 +30,7 @@ class DiskThreads:
     def submit(
         self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
     ) -> asyncio.Future[_T]:
-        """Start ``work`` in a thread; the future belongs to the running loop."""
+        """Start ``work`` in a thread; the future belongs to the running loop. A shortage in it is ``Unavailable``."""
         loop = asyncio.get_running_loop()
         job = loop.run_in_executor(self._pool, lambda: self._guarded(work, *args, **kwargs))
         self._unfinished[job] = loop.time()
@@ -43,6 +43,10 @@ class DiskThreads:
         except FatalStop as stop:
             # Told here and not by the awaiting task: that one may have been cancelled meanwhile.
             self._on_fatal(stop)
+            raise
+        except OSError as error:
+            if error.errno in SHORTAGE_ERRNOS:
+                raise Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}") from error
             raise
 
     def close(self) -> None:

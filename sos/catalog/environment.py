@@ -22,7 +22,7 @@ from typing import Final, Protocol, cast
 import lmdb
 
 from sos.catalog.free_pages import highest_page, lacks_only_free_pages
-from sos.disk import is_no_space, write_all
+from sos.disk import is_no_space, name_exists, write_all
 from sos.errors import (
     DISK_FAULT_ERRNOS,
     SHORTAGE_ERRNOS,
@@ -301,8 +301,8 @@ def generation_directory(directory: Path, generation: int) -> Path:
 
 
 def has_pointer(directory: Path) -> bool:
-    """Whether a catalog was made there, sound or not."""
-    return os.path.lexists(directory / POINTER)
+    """Whether a catalog was made there, sound or not. Raises: OSError, of a shortage."""
+    return name_exists(directory / POINTER)
 
 
 def read_pointer(directory: Path) -> int:

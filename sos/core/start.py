@@ -94,7 +94,7 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
 
 
 def check_inodes(path: str) -> None:
-    """Before all else: a start takes a name that it cannot look at for absent, and its part for lost.
+    """Before all else: a start takes a name whose inode has rotted for absent, and its part for lost.
 
     Raises: OSError, of a failing disk or a shortage; what else is wrong is said where it is met.
     """

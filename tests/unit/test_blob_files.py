@@ -803,3 +803,17 @@ def test_a_copy_that_found_no_descriptor_leaves_nothing(
     with pytest.raises(Unavailable):
         bed.run(copy())
     assert bed.fatal == []
+
+
+def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: a sound copy was reported lost, and a forgotten one was not unlinked."""
+
+    def lstat(path: str) -> os.stat_result:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", lstat)
+        with pytest.raises(Unavailable, match="out of memory"):
+            asyncio.run(bed.files.absent([blob(1)]))

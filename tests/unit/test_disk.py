@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 import stat
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from sos.catalog.environment import has_pointer
 from sos.disk import Disk, SystemDisk
 from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 from tests.faults.simdisk import SimDisk
@@ -312,3 +314,19 @@ def test_a_shared_directory_is_open_before_its_names_change(
         assert not synced
 
     assert synced == [moved.stat().st_ino]
+
+
+def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: a start called its vote, its identity or its catalog lost, and a sound member was emptied."""
+
+    def lstat(path: str) -> os.stat_result:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", lstat)
+        with pytest.raises(OSError, match="Cannot allocate memory"):
+            SystemDisk().exists(str(tmp_path))
+        with pytest.raises(OSError, match="Cannot allocate memory"):
+            has_pointer(tmp_path)
