@@ -116,10 +116,12 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
 def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
     """What lies in quarantine, oldest first. Raises: OSError."""
     quarantine = os.path.join(path, QUARANTINE_NAME)
-    if not disk.exists(quarantine):
+    try:  # not ``exists``: that says no, too, of an inode that has rotted
+        names = disk.listing(quarantine)
+    except FileNotFoundError:
         return ()
     found = []
-    for name in disk.listing(quarantine):
+    for name in names:
         directory = os.path.join(quarantine, name)
         written = read_file(disk, os.path.join(directory, WHY_NAME)) or b""
         why = written.decode(errors="replace").strip()

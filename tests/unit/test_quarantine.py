@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from collections.abc import Callable
@@ -167,6 +168,22 @@ def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
         disk.unlink(f"{aside.path}/{lost}")
 
     assert quarantine.has_only_copy(disk, "/n1")
+
+
+def test_a_quarantine_with_a_rotten_inode_is_not_empty(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Else the sweep unlinks the blobs that only its catalog names."""
+    (tmp_path / quarantine.QUARANTINE_NAME).mkdir()
+
+    def look(path: str) -> None:
+        raise OSError(errno.EUCLEAN, os.strerror(errno.EUCLEAN), path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", look)
+        patch.setattr(os, "listdir", look)
+        with pytest.raises(OSError, match="needs cleaning"):
+            quarantine.has_only_copy(SystemDisk(), str(tmp_path))
 
 
 def test_a_note_is_durable_and_speaks_of_one_incarnation() -> None:
