@@ -177,6 +177,13 @@ class HttpServer:
             self._handshakes[kind] -= 1
 
     def _make_connection(self) -> asyncio.Protocol:
+        """After an error in here uvloop would accept nobody ever again."""
+        try:
+            return self._admit()
+        except (MemoryError, OSError):
+            return _Refusal(self._refused)
+
+    def _admit(self) -> asyncio.Protocol:
         count = len(self._connections) + self._handshakes[_Client]
         loop = asyncio.get_running_loop()
         now = loop.time()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gzip
 import socket
 from concurrent.futures import Executor
@@ -184,6 +185,33 @@ def test_the_watch_over_deadlines_outlives_an_error() -> None:
         await server.close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("error", [MemoryError(), OSError(errno.ENOMEM, "Cannot allocate memory")])
+def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
+    """Scenario 45: after one failed look at the memory nobody was accepted again, and the node stayed ready."""
+
+    async def scenario() -> None:
+        handler, errors = Handler(), [error]
+
+        def is_memory_short() -> bool:
+            if errors:
+                raise errors.pop()
+            return False
+
+        server = HttpServer(handler, is_memory_short=is_memory_short)
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = listener.getsockname()
+        await server.listen(listener)
+
+        with socket.create_connection(address), socket.create_connection(address) as second:
+            second.sendall(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nab")
+            try:
+                assert await asyncio.wait_for(handler.bodies.get(), 10) == b"ab"
+            finally:
+                await server.close(0)
+
+    uvloop.run(scenario())
 
 
 def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
