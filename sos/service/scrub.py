@@ -305,8 +305,8 @@ class Scrub:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(SCRUB_PARALLEL):
                     tasks.create_task(work())
-        except* Unavailable as group_error:
-            raise Unavailable(str(group_error.exceptions[0])) from group_error
+        except ExceptionGroup as errors:  # not ``except*``: Python 3.11.2 wraps what that raises
+            raise errors.exceptions[0] from None
 
     async def _in_slices(self, expected: Expected, pace: Pace | None) -> Checked:
         """A large replica: nothing may hold a disk for seconds."""

@@ -611,3 +611,15 @@ def test_no_descriptors_are_no_damage(bed: Bed) -> None:
 
     with pytest.raises(Unavailable):
         check_replica(FailingDisk(on_open=errno.EMFILE), str(bed.directory), expected)
+
+
+def test_a_pass_on_request_says_what_ended_it(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With Debian 12's Python `sos scrub --now` said "ExceptionGroup: (1 sub-exception)"."""
+    bed.run(bed.store(1, 20 * KIB))
+
+    def pread(descriptor: int, count: int, offset: int) -> bytes:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM))
+
+    monkeypatch.setattr(os, "pread", pread)
+    with pytest.raises(Unavailable, match="out of memory"):
+        bed.run(bed.scrub.run_now(bed.reports.append))
