@@ -563,7 +563,15 @@ class Member:
     def _remove_old_generations(self) -> None:
         """In a thread: unlinking a large file takes longer than an election timeout."""
         if not self._is_closed:
-            self._loop.run_in_executor(None, self.store.remove_old_generations)
+            removal = self._loop.run_in_executor(None, self.store.remove_old_generations)
+            removal.add_done_callback(self._on_removal_ended)
+
+    def _on_removal_ended(self, removal: asyncio.Future[None]) -> None:
+        try:
+            removal.result()
+        except OSError as error:
+            log.warning("core.catalog.old_stays", why=str(error))
+            self._loop.call_later(_OLD_GENERATION_S, self._remove_old_generations)
 
     # --- pictures ---------------------------------------------------------------------------------
     def push_state(self) -> None:

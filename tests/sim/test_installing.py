@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import shutil
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
@@ -168,3 +170,24 @@ def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) ->
         assert gateway.parts is not None
         with gateway.parts.access._reader.view() as view:
             assert view.generation == gateway.parts.link.state.generation > 1
+
+
+def test_a_replaced_catalog_goes_although_the_first_attempt_fails(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 44: it stayed until the next start, also on a disk whose room it was written anew for."""
+    old = generation_directory(run.machine.catalog.directory, 1)
+    errors, rmtree = [OSError(errno.EMFILE, "Too many open files")], shutil.rmtree
+
+    def fail_once(path: Path, **options: Any) -> None:
+        if errors and path == old:
+            raise errors.pop()
+        rmtree(path, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", fail_once)
+    _leave_behind(run)
+
+    run.cluster.heal()
+
+    run.until(lambda: not errors)
+    run.until(lambda: not old.exists())
