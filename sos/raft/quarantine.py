@@ -119,6 +119,8 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
     try:  # not ``exists``: that says no, too, of an inode that has rotted
         names = disk.listing(quarantine)
     except FileNotFoundError:
+        if disk.exists(quarantine):  # a link, perhaps to a disk that is not mounted
+            raise
         return ()
     found = []
     for name in names:

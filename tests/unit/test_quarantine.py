@@ -186,6 +186,15 @@ def test_a_quarantine_with_a_rotten_inode_is_not_empty(
             quarantine.has_only_copy(SystemDisk(), str(tmp_path))
 
 
+def test_a_quarantine_behind_a_link_that_leads_nowhere_is_not_empty(tmp_path: Path) -> None:
+    """It was moved to another disk for room, and that is not mounted: the sweep has to wait."""
+    assert not quarantine.has_only_copy(SystemDisk(), str(tmp_path))
+    (tmp_path / quarantine.QUARANTINE_NAME).symlink_to(tmp_path / "not-mounted")
+
+    with pytest.raises(FileNotFoundError):
+        quarantine.has_only_copy(SystemDisk(), str(tmp_path))
+
+
 def test_a_note_is_durable_and_speaks_of_one_incarnation() -> None:
     """P11: differing catalogs both pass their checks; the note is what makes the next start come back wiped."""
     disk, directory = _member()
