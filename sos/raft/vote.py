@@ -13,7 +13,7 @@ from typing import Final
 
 from sos import failpoints
 from sos.disk import Disk
-from sos.errors import EXIT_DISK, DiskFull, FatalStop
+from sos.errors import EXIT_DISK, DiskFull, FatalStop, is_shortage
 from sos.raft.journal_format import Vote, encode_vote, parse_vote
 from sos.raft.journal_load import TEMPORARY_SUFFIX, damaged, stopped
 
@@ -90,7 +90,7 @@ class VoteFile:
         """Have blocks for the next votes, as soon as there is space for them. Raises: FatalStop."""
         for path in self._spares:
             try:
-                if not self._has_block(path):
+                if self._needs_block(path):
                     self._make_spare(path)
             except DiskFull:
                 if self._disk.exists(path + TEMPORARY_SUFFIX):
@@ -98,6 +98,15 @@ class VoteFile:
                 return
             except OSError as error:
                 raise stopped(self._directory, "vote", error) from error
+
+    def _needs_block(self, spare: str) -> bool:
+        """Without memory to look, the next look tells: a vote that finds no spare makes one."""
+        try:
+            return not self._has_block(spare)
+        except OSError as error:
+            if is_shortage(error):
+                return False
+            raise
 
     def _has_block(self, spare: str) -> bool:
         """An empty file has none: a vote that found no space left one before a spare was named last."""

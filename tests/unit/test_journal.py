@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 from typing import Any
@@ -475,6 +476,25 @@ def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
     assert journal.getCurrentTerm() == 2
     for state in disk.power_loss_states():
         assert open_small(state).getCurrentTerm() == 2
+
+
+def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: it is looked at every second, and two such looks in a minute left the node down."""
+    journal = open_journal(SystemDisk(), str(tmp_path), incarnation=INCARNATION)
+    fill(journal, 1, 1)
+
+    def lstat(path: str) -> os.stat_result:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", lstat)
+        journal.onOneSecondTimer()
+
+    journal.setCurrentTerm(1, "n1@00")
+    assert journal.getCurrentTerm() == 1
+    journal.close()
 
 
 def test_a_spare_without_a_block_is_none() -> None:
