@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 from sos import __version__
@@ -10,6 +9,7 @@ from sos.catalog.model import NodeId
 from sos.core.member import Member
 from sos.core.risk import Risk
 from sos.core.table import member_rows, member_views, waiting_rows
+from sos.disk import name_exists
 
 
 def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dict[str, Any]:
@@ -99,11 +99,15 @@ def _unreadable_warnings(member: Member) -> list[str]:
 
 def _gone_warnings(member: Member) -> list[str]:
     """No reason to end: the file that is open may be the last one."""
-    catalog = None if os.path.exists(member.store.file) else member.store.file
+    try:
+        catalog = None if name_exists(member.store.file) else member.store.file
+        segment = member.journal.removed_path()
+    except OSError:  # for want of memory, when the rest of the status is needed most
+        return []
     return [
         f"{file} is gone, and this node goes on with what it has open. Among three or more members, once all others are in sync, "
         "restart it: they heal it. Of two, add a third one first. The only member: copy all objects out first"
-        for file in (catalog, member.journal.removed_path())
+        for file in (catalog, segment)
         if file is not None
     ]
 

@@ -297,7 +297,7 @@ class FileJournal:
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
     def removed_path(self) -> str | None:
-        """Of a segment that is in use and has lost its name, if there is one: it ends with this process."""
+        """Of a segment that is in use and has lost its name, if there is one: it ends with this process. Raises: OSError, of a shortage."""
         return self._store.removed_path()
 
     def close(self) -> None:

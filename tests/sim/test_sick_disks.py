@@ -23,6 +23,7 @@ from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import Run, _read, _target
 from tests.sim.nodes.clients import Body, body_of
 from tests.sim.nodes.machine import SYNC_S, Machine
+from tests.sim.nodes.status import warnings
 
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 16_000
@@ -406,3 +407,19 @@ def test_pins_that_ended_leave_no_file(run: Run) -> None:
     assert pin.exists()
 
     assert run.cluster.world.wait_for(lambda: not pin.exists(), 70.0, step_s=1.0)
+
+
+def test_a_file_that_there_is_no_memory_to_look_at_is_not_gone(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: status called the catalog gone; for the journal, status and metrics gave no answer."""
+
+    def look(path: str) -> os.stat_result:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", look)
+        patch.setattr(os, "lstat", look)
+        told = warnings(run.machine)
+
+    assert told == []
