@@ -33,7 +33,7 @@ class BegunCopies:
         self._seen: frozenset[tuple[str, int]] = frozenset()
 
     def put_aside(self, path: str) -> bool:
-        """Keep the temporary file ``path`` if it is a copy under way that is worth it; else it stays, to be removed."""
+        """Keep the temporary file ``path`` if it is a copy under way that is worth it; else it stays, to be removed. Raises: OSError."""
         blob_id = blob_id_of_name(path.rpartition(".")[2])
         if blob_id is None or not self._has_room():
             return False

@@ -326,8 +326,9 @@ class BlobSink:
 
     def _remove(self, *, keeps: bool) -> None:
         self._close_files()
-        if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
-            return
+        with suppress(OSError):  # nobody relies on it: what cannot be kept goes
+            if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
+                return
         if self._temporary:
             with suppress(OSError):  # it is gone already, or the next start finds it
                 self._spool.disk.unlink(self._temporary)

@@ -817,3 +817,23 @@ def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
         patch.setattr(os, "lstat", lstat)
         with pytest.raises(Unavailable, match="out of memory"):
             asyncio.run(bed.files.absent([blob(1)]))
+
+
+def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: it kept its room until the next start, and its task did not end as cancelled."""
+
+    def lstat(path: str) -> os.stat_result:
+        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
+
+    async def copy() -> None:
+        async with bed.files.create(blob(1), is_copy=True) as sink:
+            await sink.write(body(2 * MIB))
+            raise asyncio.CancelledError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", lstat)
+        with pytest.raises(asyncio.CancelledError):
+            bed.run(copy())
+    assert bed.temporary() == []
