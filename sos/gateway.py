@@ -41,7 +41,17 @@ from sos.config import Config
 from sos.disk import Disk, SystemDisk, is_disk_fault, is_no_space, misplaced
 from sos.disk_errors import SCRUB_NAME
 from sos.disk_sizes import disk_sizes
-from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, Corruption, FatalStop, StartRefused
+from sos.errors import (
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_REMOVED,
+    EXIT_SHORT,
+    Corruption,
+    FatalStop,
+    StartRefused,
+    Unavailable,
+    is_shortage,
+)
 from sos.free_memory import FreeMemory
 from sos.inherit import Inheritance, receive
 from sos.limits import DRAIN_S_MAX, SCRUB_PARALLEL
@@ -155,7 +165,10 @@ def main() -> None:
     except StartRefused as error:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from error
-    except OSError as error:
+    except (OSError, MemoryError, Unavailable) as error:
+        if is_shortage(error):  # as for a full disk, the supervisor tries again and again
+            log.error("gateway.short", reason=str(error) or repr(error))
+            raise SystemExit(EXIT_SHORT) from error
         if (refused := misplaced(error)) is not None:
             sys.stderr.write(f"sos: {refused}\n")
             raise SystemExit(refused.exit_code) from error
