@@ -22,7 +22,8 @@ The public parts (``sos.blob`` itself imports nothing):
         await .remove_leftovers() -> int               at start; safe while sibling gateways write
         .free_bytes() -> int;  .close()
     StoredBlob(blob_id, size_bytes, crc64)             crc64: 8 raw bytes, CRC64NVME of the whole blob
-    errors: DiskFull (an OSError; ENOSPC, EDQUOT, reserve reached), FatalStop also goes to ``on_fatal`` (from any thread)
+    errors: DiskFull (an OSError; ENOSPC, EDQUOT, reserve reached), FatalStop also goes to ``on_fatal`` (from any thread);
+            Unavailable from whatever is awaited, for want of descriptors or memory
 ``ids.py``      BlobIds(source).of_file(index), .of_inline_body(index) -> BlobId
 ``handshake.py`` PeerIdentity(cluster_id, node, cluster_key);  PeerAddress(node, address="HOST:PORT")
 ``peer.py``     PeerServer(files, identity, *, is_named: Callable[[BlobId], bool], on_lost, admit: Callable[[NodeId], str | None])

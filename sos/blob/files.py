@@ -175,7 +175,7 @@ class BlobFiles:
         raise FileNotFoundError(f"blob {blob_id.hex()}: no sound block {index} here")
 
     async def exists(self, blob_id: BlobId) -> bool:
-        """Whether a file of this name is durably here; says nothing of its bytes."""
+        """Whether a file of this name is durably here; says nothing of its bytes. Raises: Unavailable, FatalStop."""
         return await self._threads.submit(self._exists, blob_id)
 
     def _exists(self, blob_id: BlobId) -> bool:
@@ -187,7 +187,7 @@ class BlobFiles:
 
     # --- many small ones --------------------------------------------------------------------------
     async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Those of which no file is here; says nothing of the bytes of the others."""
+        """Those of which no file is here; says nothing of the bytes of the others. Raises: Unavailable."""
         return await self._threads.submit(self._absent, blob_ids)
 
     def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
@@ -278,7 +278,7 @@ class BlobFiles:
         await self._slow.submit(self._bad.renumber)
 
     async def remove_bad(self, copies: Sequence[BadCopy]) -> None:
-        """Remove from quarantine what nobody needs any more, in the order of ``bad_copies``. Raises: OSError."""
+        """Remove from quarantine what nobody needs any more, in the order of ``bad_copies``. Raises: OSError, Unavailable."""
         await self._slow.submit(self._bad.remove, copies)
 
     async def drop(self, blob_id: BlobId) -> bool:

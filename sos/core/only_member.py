@@ -27,6 +27,7 @@ class OnlyMember:
     """The mark in data directory ``path``."""
 
     def __init__(self, disk: Disk, path: str) -> None:
+        """Raises: OSError, of a shortage."""
         self._disk = disk
         self._path = path
         self.is_marked = disk.exists(os.path.join(path, MARK_NAME))

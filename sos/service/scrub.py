@@ -129,7 +129,7 @@ class Scrub:
             await asyncio.gather(watch, return_exceptions=True)
 
     async def run_now(self, report: Report) -> dict[str, Any]:
-        """One pass as fast as the disk gives; waits until its finds are made again. Raises: Unavailable."""
+        """One pass as fast as the disk gives; waits until its finds are made again. Raises: Unavailable, or what else failed first."""
         self._is_free.clear()
         self._now = position = Position()
         self._start_rate("now")
