@@ -7,7 +7,7 @@ import hmac
 from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
 from sos.catalog.answers import Rejection
 from sos.catalog.commands import CreateAccessKey, CreateAccount, RevokeAccessKey
-from sos.catalog.model import AccessKeyId, AccountId, account_number
+from sos.catalog.model import AccessKeyId, AccessKeyRecord, AccountId, account_number
 from sos.catalog.views import View
 from sos.clock import Clock, IdSource
 from sos.core.member import Member
@@ -77,7 +77,11 @@ class AccessKeys:
 
     async def create(self, limits: KeyLimits) -> tuple[str, str]:
         """A new access key and its secret. Raises: ValueError (no such account), Unavailable, OutcomeUnknown."""
-        account = await self._find_account(limits.account)
+        return await self._create(limits, await self._find_account(limits.account))
+
+    async def _create(
+        self, limits: KeyLimits | AccessKeyRecord, account: AccountId
+    ) -> tuple[str, str]:
         access = AccessKeyId("SOS" + self._ids.random_bytes(8).hex().upper())
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         result = await self._member.propose(
@@ -109,17 +113,11 @@ class AccessKeys:
 
         Raises: Unavailable, OutcomeUnknown.
         """
-        for row in await self.list_keys():
-            if row.access_key == access_key and row.enabled and not row.root:
-                limits = KeyLimits(
-                    name=row.name,
-                    read_only=row.read_only,
-                    buckets=row.buckets,
-                    prefixes=row.prefixes,
-                    account=row.account,
-                )
-                return await self.create(limits)
-        return None
+        with await self._current_view() as view:
+            old = view.access_key(AccessKeyId(access_key))
+        if old is None or old.root or not old.enabled:
+            return None
+        return await self._create(old, old.account)
 
     async def revoke(self, access_key: str) -> bool:
         """False when there is no such key. Raises: Unavailable, OutcomeUnknown."""

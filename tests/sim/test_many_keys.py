@@ -1,0 +1,45 @@
+"""Accounts and access keys in the core of a whole node. Times are virtual."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from sos.admin.server import KeyLimits
+from sos.core.keys import AccessKeys
+from tests.crash.calls import Run
+
+_Answer = TypeVar("_Answer")
+
+
+def _ask(run: Run, ask: Callable[[AccessKeys], Coroutine[Any, Any, _Answer]]) -> _Answer:
+    core = run.roles()[0].core
+    assert core is not None
+    keys = core.access_keys()
+    assert keys is not None
+    answers: list[_Answer] = []
+
+    async def note() -> None:
+        answers.append(await ask(keys))
+
+    core.loop.call_soon(lambda: core.loop.create_task(note()))
+    run.until(lambda: bool(answers))
+    return answers[0]
+
+
+def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
+    """Its account was looked for by name, and that may be the number of another one: of the root account here."""
+
+    async def rotate(keys: AccessKeys) -> None:
+        root = await keys.create_account("root")
+        account = await keys.create_account(root.number)
+        old, _ = await keys.create(KeyLimits(account=account.canonical_id))
+
+        new = await keys.rotate(old)
+
+        assert new is not None
+        accounts = {row.access_key: row.account for row in await keys.list_keys()}
+        assert accounts[new[0]] == accounts[old] == account.name
+        assert [await keys.rotate(text) for text in ("", "x" * 5000)] == [None, None]
+
+    _ask(run, rotate)
