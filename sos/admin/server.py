@@ -66,12 +66,14 @@ class KeyLimits:
 class Keys(Protocol):
     """Accounts and access keys through the log. Raises: Unavailable, OutcomeUnknown."""
 
-    async def list_accounts(self) -> list[AccountRow]: ...
+    async def list_accounts(self, after: str) -> list[AccountRow]:
+        """Some of those after this number; an empty list ends them."""
 
     async def create_account(self, name: str) -> AccountRow:
         """The account of this name, made if it is not there. Raises: ValueError."""
 
-    async def list_keys(self) -> list[KeyRow]: ...
+    async def list_keys(self, after: str) -> list[KeyRow]:
+        """Some of those after this id; an empty list ends them."""
 
     async def create(self, limits: KeyLimits) -> tuple[str, str]:
         """Raises: ValueError, if there is no such account."""
@@ -208,12 +210,13 @@ class AdminServer:
         if keys is None:
             raise Unavailable("the cluster is not formed yet")
         if route == ("GET", "/accounts"):
-            rows = await keys.list_accounts()
+            rows = await keys.list_accounts(_after(document))
             return _json(200, {"accounts": [asdict(row) for row in rows]})
         if route == ("POST", "/accounts"):
             return _json(200, asdict(await keys.create_account(_account_name(document))))
         if route == ("GET", "/keys"):
-            return _json(200, {"keys": [_shown(row) for row in await keys.list_keys()]})
+            page = await keys.list_keys(_after(document))
+            return _json(200, {"keys": [_shown(row) for row in page]})
         if route == ("POST", "/keys"):
             access, secret = await keys.create(_limits(document))
             return _json(200, {"access_key": access, "secret_key": secret})
@@ -235,6 +238,7 @@ class AdminServer:
         return _json(200, {"access_key": access_key})
 
 
+_ID_BYTES_MAX: Final = 256  # within what the catalog can search for
 _NAME_CHARS_MAX: Final = 64
 _ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _LIMITS_MAX: Final = 100
@@ -272,6 +276,14 @@ def _access_key(document: dict[str, Any]) -> str:
     if not isinstance(access_key, str):
         raise ValueError("access_key is missing")
     return access_key
+
+
+def _after(document: dict[str, Any]) -> str:
+    """Raises: ValueError with one line on what is wrong."""
+    after = document.get("after", "")
+    if not isinstance(after, str) or len(after.encode()) > _ID_BYTES_MAX:
+        raise ValueError("after is the last of the page before")
+    return after
 
 
 def _limits(document: dict[str, Any]) -> KeyLimits:

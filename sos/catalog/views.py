@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Set
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from types import TracebackType
 from typing import Final, TypeVar
 
@@ -336,17 +337,19 @@ class View(RowReader):
         """All buckets by name, in byte order."""
         return [records.decode_bucket(*row) for row in self._rows(keys.BUCKET, keys.BUCKET)]
 
-    def access_keys(self) -> list[AccessKeyRecord]:
-        """All access keys by id, revoked ones too."""
+    def access_keys(self, *, after: str = "", limit: int) -> list[AccessKeyRecord]:
+        """Access keys by id, revoked ones too."""
         start = keys.PREFIX_BYTES
+        rows = self._rows(keys.ACCESS_KEY, keys.access_key_key(AccessKeyId(after)) + b"\0")
         return [
             records.decode_access_key(AccessKeyId(row_key[start:].decode()), row_key, value)
-            for row_key, value in self._rows(keys.ACCESS_KEY, keys.ACCESS_KEY)
+            for row_key, value in islice(rows, limit)
         ]
 
-    def accounts(self) -> list[AccountRecord]:
-        """All accounts but the root one."""
-        return [records.decode_account(*row) for row in self._rows(keys.ACCOUNT, keys.ACCOUNT)]
+    def accounts(self, *, after: str = "", limit: int | None = None) -> list[AccountRecord]:
+        """Accounts by number, without the root one."""
+        rows = self._rows(keys.ACCOUNT, keys.account_key(after) + b"\0")
+        return [records.decode_account(*row) for row in islice(rows, limit)]
 
     def list_keys(
         self,

@@ -7,7 +7,7 @@ import json
 import click
 
 from sos.cli.credentials import data_option
-from sos.cli.key import ask_node
+from sos.cli.key import ask_all, ask_node
 from sos.cli.options import admin_option
 from sos.config import Address
 
@@ -23,7 +23,8 @@ def account() -> None:
 @click.option("--json", "as_json", is_flag=True, help="one JSON list")
 def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every account, with the names that policies and clients call it by."""
-    rows = ask_node(admin, data, "GET", "/accounts", None)["accounts"]
+    root, *others = ask_all(admin, data, "accounts", by="number")
+    rows = [root, *sorted(others, key=lambda row: row["name"])]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return

@@ -29,7 +29,7 @@ def key() -> None:
 @click.option("--json", "as_json", is_flag=True, help="one JSON list")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key, without secrets."""
-    rows = ask_node(admin, data, "GET", "/keys", None)["keys"]
+    rows = ask_all(admin, data, "keys", by="access_key")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
@@ -125,6 +125,18 @@ def revoke(admin: Address, data: str | None, access_key: str) -> None:
     """Make ACCESS_KEY invalid on every node, at once."""
     ask_node(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")
+
+
+def ask_all(admin: Address, data: str | None, what: str, *, by: str) -> list[dict[str, Any]]:
+    """All pages of a list. ``by``: the field that orders them."""
+    rows: list[dict[str, Any]] = []
+    after = ""
+    while page := ask_node(admin, data, "GET", f"/{what}", {"after": after})[what]:
+        if page[-1][by] == after:  # an older node, which tells all each time
+            break
+        rows += page
+        after = page[-1][by]
+    return rows
 
 
 def ask_node(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+import re
 
 from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
 from sos.catalog.answers import Rejection
@@ -14,6 +15,9 @@ from sos.core.member import Member
 from sos.errors import Unavailable
 
 _SECRET_BYTES = 30
+_PAGE_ROWS = 100  # Raft shares this loop: all of 6,000 keys at once cost an election
+_NUMBER = re.compile("[0-9]{12}")
+_CANONICAL_ID = re.compile("[0-9a-f]{64}")
 
 
 class AccessKeys:
@@ -24,50 +28,47 @@ class AccessKeys:
         self._ids = ids
         self._clock = clock
 
-    async def list_accounts(self) -> list[AccountRow]:
-        """By name, the root account first. Raises: Unavailable."""
+    async def list_accounts(self, after: str) -> list[AccountRow]:
+        """A page, by number; the first one begins with the root account. Raises: Unavailable."""
         with await self._current_view() as view:
-            accounts = sorted(view.accounts(), key=lambda account: account.name)
-        root = AccountId(self._member.record.owner_id)
-        return [
-            _account_row(ROOT_ACCOUNT, root),
-            *(_account_row(account.name, account.account) for account in accounts),
-        ]
+            accounts = view.accounts(after=after, limit=_PAGE_ROWS)
+        rows = [_account_row(account.name, account.account) for account in accounts]
+        return rows if after else [self._root(), *rows]
 
     async def create_account(self, name: str) -> AccountRow:
         """The account of this name, made if it is not there. Raises: ValueError, Unavailable, OutcomeUnknown."""
-        rows = {row.name: row for row in await self.list_accounts()}
-        if name in rows:
-            return rows[name]
-        # Made from the name: no two accounts have the same, whoever makes them at the same time.
-        secret = self._member.record.token_secret
-        account = AccountId(hmac.digest(secret, b"account " + name.encode(), "sha256").hex())
-        if rows[ROOT_ACCOUNT].number != account_number(account):
+        if name == ROOT_ACCOUNT:
+            return self._root()
+        account = self._id_of(name)
+        row = _account_row(name, account)
+        if await self._numbered(row.number) is None:
             await self._member.propose(
                 CreateAccount(account=account, name=name, created_ms=self._clock.wall_ms())
             )
-            rows = {row.name: row for row in await self.list_accounts()}
-        if name not in rows:
+        if await self._numbered(row.number) != row:
             raise ValueError(f"an account cannot have this name, its number is taken: {name}")
-        return rows[name]
+        return row
 
-    async def list_keys(self) -> list[KeyRow]:
+    def _root(self) -> AccountRow:
+        return _account_row(ROOT_ACCOUNT, AccountId(self._member.record.owner_id))
+
+    def _id_of(self, name: str) -> AccountId:
+        """Made from the name: no two accounts have the same, whoever makes them at the same time."""
+        secret = self._member.record.token_secret
+        return AccountId(hmac.digest(secret, b"account " + name.encode(), "sha256").hex())
+
+    async def _numbered(self, number: str) -> AccountRow | None:
         """Raises: Unavailable."""
-        names = {row.canonical_id: row.name for row in await self.list_accounts()}
+        if number == self._root().number:
+            return self._root()
         with await self._current_view() as view:
-            return [
-                KeyRow(
-                    access_key=key.access_key,
-                    root=key.root,
-                    enabled=key.enabled,
-                    name=key.name,
-                    read_only=key.read_only,
-                    buckets=key.buckets,
-                    prefixes=key.prefixes,
-                    account=names.get(key.account, ROOT_ACCOUNT),
-                )
-                for key in view.access_keys()
-            ]
+            found = view.account(number)
+        return None if found is None else _account_row(found.name, found.account)
+
+    async def list_keys(self, after: str) -> list[KeyRow]:
+        """A page, by id. Raises: Unavailable."""
+        with await self._current_view() as view:
+            return [_key_row(view, key) for key in view.access_keys(after=after, limit=_PAGE_ROWS)]
 
     async def _current_view(self) -> View:
         """Raises: Unavailable."""
@@ -100,12 +101,16 @@ class AccessKeys:
         return access, secret
 
     async def _find_account(self, name: str) -> AccountId:
-        """By name, number or canonical id. Raises: ValueError, Unavailable."""
+        """By number, canonical id or name, in this order: a name may look like either. Raises: ValueError, Unavailable."""
         if name == ROOT_ACCOUNT:
             return AccountId("")
-        for index, row in enumerate(await self.list_accounts()):
-            if name in (row.name, row.number, row.canonical_id):
-                return AccountId(row.canonical_id if index else "")
+        numbers = [name] if _NUMBER.fullmatch(name) else []
+        if _CANONICAL_ID.fullmatch(name):
+            numbers.append(account_number(AccountId(name)))
+        for number in (*numbers, account_number(self._id_of(name))):
+            row = await self._numbered(number)
+            if row is not None and name in (row.name, row.number, row.canonical_id):
+                return AccountId("" if row == self._root() else row.canonical_id)
         raise ValueError(f"there is no account {name}: sos account create makes one")
 
     async def rotate(self, access_key: str) -> tuple[str, str] | None:
@@ -123,6 +128,20 @@ class AccessKeys:
         """False when there is no such key. Raises: Unavailable, OutcomeUnknown."""
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
         return not isinstance(result, Rejection)
+
+
+def _key_row(view: View, key: AccessKeyRecord) -> KeyRow:
+    account = view.account(account_number(key.account)) if key.account else None
+    return KeyRow(
+        access_key=key.access_key,
+        root=key.root,
+        enabled=key.enabled,
+        name=key.name,
+        read_only=key.read_only,
+        buckets=key.buckets,
+        prefixes=key.prefixes,
+        account=ROOT_ACCOUNT if account is None else account.name,
+    )
 
 
 def _account_row(name: str, account: AccountId) -> AccountRow:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -38,8 +39,28 @@ def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
         new = await keys.rotate(old)
 
         assert new is not None
-        accounts = {row.access_key: row.account for row in await keys.list_keys()}
+        accounts = {row.access_key: row.account for row in await keys.list_keys("")}
         assert accounts[new[0]] == accounts[old] == account.name
         assert [await keys.rotate(text) for text in ("", "x" * 5000)] == [None, None]
 
     _ask(run, rotate)
+
+
+def test_lists_come_in_pages(run: Run) -> None:
+    """The leader sent no heartbeat while it listed thousands of keys, and was deposed."""
+
+    async def fill(keys: AccessKeys) -> None:
+        accounts = await asyncio.gather(*(keys.create_account(f"a{n}") for n in range(101)))
+        made = await asyncio.gather(*(keys.create(KeyLimits(account=a.name)) for a in accounts))
+
+        first = await keys.list_keys("")
+        rest = await keys.list_keys(first[-1].access_key)
+        assert (len(first), await keys.list_keys(rest[-1].access_key)) == (100, [])
+        listed = [(row.access_key, row.account) for row in first + rest if not row.root]
+        assert listed == sorted((key, a.name) for (key, _), a in zip(made, accounts, strict=True))
+        root, *some = await keys.list_accounts("")
+        last = await keys.list_accounts(some[-1].number)
+        assert (root.name, len(last)) == ("root", 1)
+        assert some + last == sorted(accounts, key=lambda row: row.number)
+
+    _ask(run, fill)

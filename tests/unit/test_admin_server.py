@@ -50,8 +50,12 @@ class Core:
     async def revoke(self, access_key: str) -> bool:
         raise ConnectionError  # as if it died
 
-    async def list_keys(self) -> list[KeyRow]:
-        return [KeyRow(access_key="SOSNEW", root=False, enabled=True, prefixes=(_HOSTILE,))]
+    async def list_keys(self, after: str) -> list[KeyRow]:
+        later = [name for name in ("SOSNEW", "SOSOLD") if name > after]
+        return [
+            KeyRow(access_key=name, root=False, enabled=True, prefixes=(_HOSTILE,))
+            for name in later[:1]
+        ]
 
     def scrub_states(self) -> list[dict[str, Any]]:
         return [{"name": "n1", "age_s": None, "damaged_blobs": 1, "damaged_objects": [_HOSTILE]}]
@@ -206,6 +210,12 @@ def test_a_rotation_shows_the_new_secret_before_the_old_key_goes() -> None:
     assert (_NEW in result.stdout, result.exit_code) == (True, 1)
     assert "run `sos key revoke SOSOLD`" in result.stderr
     assert "it may have done what was asked" in result.stderr
+
+
+def test_a_list_has_all_its_pages() -> None:
+    result = _command(Node().serve, "key list --json")
+
+    assert [row["access_key"] for row in json.loads(result.stdout)] == ["SOSNEW", "SOSOLD"]
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])
