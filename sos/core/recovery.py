@@ -182,6 +182,8 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     members = survey.members
     if survey.is_learner and not begun:
         named = [_learner_alone(survey.node, only)]
+    elif survey.node not in members.nodes and not begun:
+        named = []  # no other --only would do
     else:
         named = [_chosen(text, members, may_be_new=begun > 0) for text in only]
     chosen = {one.node: one for one in named}

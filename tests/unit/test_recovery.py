@@ -138,11 +138,12 @@ def test_a_survivor_that_is_named_twice_survives_once() -> None:
     assert [m.node for m in made.survivors.members] == [A.node, B.node]
 
 
-def test_a_node_that_is_no_member_is_no_survivor() -> None:
-    """P16: a wiped member has nothing that counts."""
+@pytest.mark.parametrize("only", [["a", "b"], ["new=10.0.0.9:7000"]])
+def test_a_node_that_is_no_member_is_no_survivor(only: list[str]) -> None:
+    """P16: a wiped member has nothing that counts, nor has a new node that got no entry yet."""
     survey = replace(_survey(), node=NodeId(f"a@{9:016x}"))
-    with pytest.raises(StartRefused, match="no member"):
-        plan(survey, ["a", "b"])
+    with pytest.raises(StartRefused, match="nothing that counts"):
+        plan(survey, only)
 
 
 def test_the_survivors_list_stands_above_older_ones_until_it_is_in_the_log() -> None:
