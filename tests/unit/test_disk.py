@@ -9,6 +9,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -330,3 +331,24 @@ def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
             SystemDisk().exists(str(tmp_path))
         with pytest.raises(OSError, match="Cannot allocate memory"):
             has_pointer(tmp_path)
+
+
+def test_a_failed_close_does_not_hide_a_failed_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 40: network file systems tell of a lost write at both; the process must end for the first."""
+    file = SystemDisk().create(str(tmp_path / "file"))
+    real_close = os.close
+
+    def fail(_: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def close(descriptor: int) -> None:
+        real_close(descriptor)
+        fail(descriptor)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fsync", fail)
+        patch.setattr(os, "close", close)
+        with pytest.raises(FatalStop), closing(file):
+            file.fsync()
