@@ -229,9 +229,8 @@ class SystemFile:
             fd, self._fd = self._fd, -1
             try:
                 os.close(fd)
-            except (
-                OSError
-            ) as error:  # only what was synced counts, and a failed sync must stay in sight
+            except OSError as error:
+                # Only what was synced counts, and a failed sync must stay in sight.
                 if error.errno == errno.EBADF:
                     raise
 

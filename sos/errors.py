@@ -128,6 +128,23 @@ def is_shortage(error: BaseException | None) -> bool:
     return False
 
 
+def shortage_of(error: OSError) -> Unavailable | None:
+    """What ``error`` means for a request, if it is a lack of descriptors or memory."""
+    what = SHORTAGE_ERRNOS.get(error.errno or 0)
+    return None if what is None else Unavailable(f"out of {what}")
+
+
+def first_error(group: ExceptionGroup[Exception]) -> Exception:
+    """One error that stands for all; a bug of ours stays one."""
+    expected, others = group.split((Unavailable, Corruption))
+    rest: ExceptionGroup[Exception] | None = others or expected
+    assert rest is not None
+    error: Exception = rest
+    while isinstance(error, ExceptionGroup):
+        error = error.exceptions[0]
+    return error
+
+
 class MadeByNewer(FatalStop):
     """A sound file or log entry of a release after this one: no damage, and nothing of it is touched.
 

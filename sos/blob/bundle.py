@@ -20,7 +20,7 @@ from sos.blob.files import BlobFiles
 from sos.blob.format import BLOB_ID_BYTES, Buffer
 from sos.blob.group import SmallBlob
 from sos.blob.handshake import PeerAddress
-from sos.blob.peer import PeerServer, receive_ids, split_ids
+from sos.blob.peer import PeerServer, one_piece, receive_ids, split_ids
 from sos.blob.peer_client import PeerClient
 from sos.blob.turns import Lull, Pace, any_moment, at_once
 from sos.catalog.model import BlobId, NodeId
@@ -71,12 +71,7 @@ class BundleServer:
         if received is None:
             return
         lacking = b"".join(await self._files.without_trace(split_ids(received)))
-
-        async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
-            if lacking:
-                yield lacking, crc64nvme(lacking)
-
-        await exchange.answer_body(pieces())
+        await exchange.answer_body(one_piece(lacking))
 
     async def _bundle(self, server: PeerServer, exchange: PeerExchange) -> None:
         received = await receive_ids(exchange, RESYNC_BUNDLE_BLOBS)

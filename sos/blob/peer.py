@@ -311,7 +311,7 @@ class PeerServer:
             await exchange.answer(Status.BAD_REQUEST, "malformed inventory query")
             return
         page = b"".join(await self._files.inventory(after, limit, comparison=comparison))
-        await exchange.answer_body(_one_piece(page))
+        await exchange.answer_body(one_piece(page))
 
     async def _pin(self, exchange: PeerExchange) -> None:
         exchange.accept()
@@ -321,7 +321,7 @@ class PeerServer:
             if len(joined) > BLOCK_BYTES:
                 raise WireError("too many pins in one request")
         ids = split_ids(joined)
-        await exchange.answer_body(_one_piece(b"".join(await self._files.pin(ids))))
+        await exchange.answer_body(one_piece(b"".join(await self._files.pin(ids))))
 
 
 async def _answer_if_open(exchange: PeerExchange, status: Status, text: str) -> None:
@@ -330,7 +330,8 @@ async def _answer_if_open(exchange: PeerExchange, status: Status, text: str) -> 
         await exchange.answer(status, text)
 
 
-async def _one_piece(data: bytes) -> AsyncIterator[tuple[Buffer, int]]:
+async def one_piece(data: bytes) -> AsyncIterator[tuple[Buffer, int]]:
+    """A short body, for ``PeerExchange.answer_body``."""
     if data:
         yield data, crc64nvme(data)
 

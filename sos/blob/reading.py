@@ -20,7 +20,7 @@ from sos.blob.threads import DiskThreads
 from sos.catalog.model import BlobId
 from sos.checksum import combine_crc64nvme
 from sos.disk import Disk, File, SystemFile, is_disk_fault
-from sos.errors import SHORTAGE_ERRNOS, Corruption, Unavailable
+from sos.errors import Corruption, Unavailable, shortage_of
 from sos.limits import BLOCK_BYTES, KIB
 
 # One block: read by one call, in the job that opens.
@@ -224,6 +224,4 @@ def read_error(error: OSError, blob_id: BlobId) -> Exception:
     told = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
     if is_disk_fault(error):
         return Corruption(told)
-    if error.errno in SHORTAGE_ERRNOS:
-        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
-    return Unreadable(told)
+    return shortage_of(error) or Unreadable(told)

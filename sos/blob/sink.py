@@ -19,7 +19,7 @@ from sos.blob.threads import DiskThreads
 from sos.blob.turns import Pace
 from sos.catalog.model import BlobId
 from sos.disk import Disk, File
-from sos.errors import EXIT_DISK, SHORTAGE_ERRNOS, DiskFull, FatalStop, Unavailable
+from sos.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
 from sos.failpoints import hit
 from sos.limits import BLOCK_BYTES, MIB
 
@@ -336,17 +336,13 @@ class BlobSink:
 
 def _begun_error(error: OSError, path: str) -> Exception:
     """What an error means for a file on which nobody relies."""
-    if error.errno in SHORTAGE_ERRNOS:
-        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
-    return DamagedCopy(f"{path} cannot be read: {error.strerror}")
+    return shortage_of(error) or DamagedCopy(f"{path} cannot be read: {error.strerror}")
 
 
 def write_error(error: OSError, path: str) -> Exception:
     """What an OSError on the write path means: no space, no descriptors and no memory pass, anything else ends the process."""
     if isinstance(error, DiskFull):
         return error
-    if error.errno in SHORTAGE_ERRNOS:
-        return Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}")
-    return FatalStop(
+    return shortage_of(error) or FatalStop(
         f"write of {error.filename or path} failed: {error.strerror}", exit_code=EXIT_DISK
     )

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
-from sos.errors import SHORTAGE_ERRNOS, FatalStop, Unavailable
+from sos.errors import FatalStop, shortage_of
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -45,8 +45,8 @@ class DiskThreads:
             self._on_fatal(stop)
             raise
         except OSError as error:
-            if error.errno in SHORTAGE_ERRNOS:
-                raise Unavailable(f"out of {SHORTAGE_ERRNOS[error.errno]}") from error
+            if (shortage := shortage_of(error)) is not None:
+                raise shortage from error
             raise
 
     def close(self) -> None:

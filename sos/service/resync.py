@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.catalog.model import BlobId, NodeId
-from sos.errors import Corruption, Unavailable
+from sos.errors import Unavailable, first_error
 from sos.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
 from sos.service.puller import ROUTE, ROWS, Outcomes, Pulled, Puller, parse_outcomes
 
@@ -184,7 +184,7 @@ class Resync:
                     asking = group.create_task(self._ask(found[0], batch, progress))
                     asking.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
-            raise _first(group_error) from group_error
+            raise first_error(group_error) from group_error
         # What the member reported is answered before it is visible, and the core acts on what it sees.
         await self._access.read(lambda _: None)
         if not full:
@@ -317,14 +317,3 @@ async def _batches(
 
 def _named_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:
     return lambda view: [record for record in view.blobs(after, ROWS) if record.blob <= last]
-
-
-def _first(group: ExceptionGroup[Exception]) -> Exception:
-    """One error that stands for all; a bug of ours stays one."""
-    expected, others = group.split((Unavailable, Corruption))
-    rest: ExceptionGroup[Exception] | None = others or expected
-    assert rest is not None
-    error: Exception = rest
-    while isinstance(error, ExceptionGroup):
-        error = error.exceptions[0]
-    return error

@@ -18,7 +18,7 @@ from sos.blob.checking import SLICE_BYTES, Checked, Expected, State, groups, not
 from sos.blob.reading import Unreadable
 from sos.catalog import keys
 from sos.catalog.model import BlobId, BlobRecord
-from sos.errors import Corruption, DiskFull, Unavailable
+from sos.errors import Corruption, DiskFull, Unavailable, first_error
 from sos.failpoints import hit
 from sos.limits import (
     MIB,
@@ -306,7 +306,7 @@ class Scrub:
                 for _ in range(SCRUB_PARALLEL):
                     tasks.create_task(work())
         except ExceptionGroup as errors:  # not ``except*``: Python 3.11.2 wraps what that raises
-            raise errors.exceptions[0] from None
+            raise first_error(errors) from errors
 
     async def _in_slices(self, expected: Expected, pace: Pace | None) -> Checked:
         """A large replica: nothing may hold a disk for seconds."""
