@@ -21,6 +21,7 @@ from sos.gateway import UseCases
 from sos.limits import KIB
 from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import Run, _read, _target
+from tests.faults.calls import failing
 from tests.sim.nodes.clients import Body, body_of
 from tests.sim.nodes.machine import SYNC_S, Machine
 from tests.sim.nodes.status import warnings
@@ -413,13 +414,9 @@ def test_a_file_that_there_is_no_memory_to_look_at_is_not_gone(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 45: status called the catalog gone; for the journal, status and metrics gave no answer."""
-
-    def look(path: str) -> os.stat_result:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "stat", look)
-        patch.setattr(os, "lstat", look)
+        patch.setattr(os, "stat", failing(errno.ENOMEM))
+        patch.setattr(os, "lstat", failing(errno.ENOMEM))
         told = warnings(run.machine)
 
     assert told == []

@@ -26,6 +26,7 @@ from sos.clock import ManualClock
 from sos.disk import SystemDisk
 from sos.errors import EXIT_DISK, Corruption, DiskFull, FatalStop, Unavailable
 from sos.limits import BLOCK_BYTES, KIB, MIB
+from tests.faults.calls import failing
 
 T = TypeVar("T")
 
@@ -773,13 +774,10 @@ def test_a_half_written_blob_that_cannot_be_removed_is_left_to_the_next_start(
 ) -> None:
     """Fault 40: the error of its removal took the place of the one that ended the write, as a traceback."""
 
-    def refuse(*_: object) -> None:
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
     async def write() -> None:
         async with bed.files.create(blob(1)) as sink:
             await sink.write(body(2 * MIB))
-            monkeypatch.setattr(os, "unlink", refuse)
+            monkeypatch.setattr(os, "unlink", failing(errno.EIO))
             raise Unavailable("the sender went away")
 
     with pytest.raises(Unavailable):
@@ -809,12 +807,8 @@ def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 45: a sound copy was reported lost, and a forgotten one was not unlinked."""
-
-    def lstat(path: str) -> os.stat_result:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "lstat", lstat)
+        patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(Unavailable, match="out of memory"):
             asyncio.run(bed.files.absent([blob(1)]))
 
@@ -824,16 +818,13 @@ def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
 ) -> None:
     """Scenario 45: it kept its room until the next start, and its task did not end as cancelled."""
 
-    def lstat(path: str) -> os.stat_result:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
-
     async def copy() -> None:
         async with bed.files.create(blob(1), is_copy=True) as sink:
             await sink.write(body(2 * MIB))
             raise asyncio.CancelledError
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "lstat", lstat)
+        patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(asyncio.CancelledError):
             bed.run(copy())
     assert bed.temporary() == []

@@ -17,6 +17,7 @@ import pytest
 from sos.catalog.environment import has_pointer
 from sos.disk import Disk, SystemDisk
 from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
+from tests.faults.calls import failing
 from tests.faults.simdisk import SimDisk
 
 Place = tuple[Disk, str]
@@ -321,12 +322,8 @@ def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 45: a start called its vote, its identity or its catalog lost, and a sound member was emptied."""
-
-    def lstat(path: str) -> os.stat_result:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "lstat", lstat)
+        patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(OSError, match="Cannot allocate memory"):
             SystemDisk().exists(str(tmp_path))
         with pytest.raises(OSError, match="Cannot allocate memory"):
@@ -340,15 +337,12 @@ def test_a_failed_close_does_not_hide_a_failed_sync(
     file = SystemDisk().create(str(tmp_path / "file"))
     real_close = os.close
 
-    def fail(_: int) -> None:
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
     def close(descriptor: int) -> None:
         real_close(descriptor)
-        fail(descriptor)
+        failing(errno.EIO)(descriptor)
 
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", fail)
+        patch.setattr(os, "fsync", failing(errno.EIO))
         patch.setattr(os, "close", close)
         with pytest.raises(FatalStop), closing(file):
             file.fsync()

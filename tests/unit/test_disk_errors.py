@@ -14,6 +14,7 @@ from sos.disk_errors import check_disk_errors, note_disk_error
 from sos.disk_sizes import disk_sizes
 from sos.errors import StartRefused
 from sos.settings import Config
+from tests.faults.calls import failing
 
 
 @pytest.fixture
@@ -66,11 +67,7 @@ def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPat
 
 def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     """`df` does not show it. With a larger one the node starts at once."""
-
-    def refuse(*_: object) -> None:
-        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
-
-    monkeypatch.setattr(os, "posix_fallocate", refuse)
+    monkeypatch.setattr(os, "posix_fallocate", failing(errno.EDQUOT))
     _end_twice_and_start(config)
     assert list(Path(config.node.data, "blobs").iterdir()) == []
 

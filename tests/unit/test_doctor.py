@@ -102,7 +102,7 @@ def test_a_sound_cluster_has_no_finding() -> None:
         (_status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]), Severity.AT_RISK, "n1 is no member yet", "member add n1="),
         (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
         (_status(leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]), Severity.BROKEN, "was removed", "command"),
-        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct"),
+        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct what the line names"),
         (_status(_row("n1"), _row("n2", version="0.2.0"), _row("n3")), Severity.NOTE, "n2 0.2.0", "rolling upgrade"),
         (_status(version="99.0.0"), Severity.NOTE, "99.0.0", "version of the command"),
     ],

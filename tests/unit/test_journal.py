@@ -16,6 +16,7 @@ from sos.errors import EXIT_DAMAGE, EXIT_DISK, DiskFull, FatalStop, JournalDamag
 from sos.raft.journal import FileJournal, open_journal
 from sos.raft.journal_format import Entry
 from tests.faults import tmpfs
+from tests.faults.calls import failing
 from tests.faults.capabilities import needs
 from tests.faults.simdisk import SimDisk, Write
 
@@ -485,11 +486,8 @@ def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
     journal = open_journal(SystemDisk(), str(tmp_path), incarnation=INCARNATION)
     fill(journal, 1, 1)
 
-    def lstat(path: str) -> os.stat_result:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM), path)
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "lstat", lstat)
+        patch.setattr(os, "lstat", failing(errno.ENOMEM))
         journal.onOneSecondTimer()
 
     journal.setCurrentTerm(1, "n1@00")

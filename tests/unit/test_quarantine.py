@@ -17,6 +17,7 @@ from sos.raft import quarantine
 from sos.raft.identity import DataDirectory, Empty, Formed, read_identity
 from sos.raft.quarantine import Note
 from sos.raft.small_files import write_file
+from tests.faults.calls import failing
 from tests.faults.simdisk import SimDisk
 
 CLUSTER = bytes(range(16))
@@ -176,12 +177,9 @@ def test_a_quarantine_with_a_rotten_inode_is_not_empty(
     """Else the sweep unlinks the blobs that only its catalog names."""
     (tmp_path / quarantine.QUARANTINE_NAME).mkdir()
 
-    def look(path: str) -> None:
-        raise OSError(errno.EUCLEAN, os.strerror(errno.EUCLEAN), path)
-
     with monkeypatch.context() as patch:
-        patch.setattr(os, "lstat", look)
-        patch.setattr(os, "listdir", look)
+        patch.setattr(os, "lstat", failing(errno.EUCLEAN))
+        patch.setattr(os, "listdir", failing(errno.EUCLEAN))
         with pytest.raises(OSError, match="needs cleaning"):
             quarantine.has_only_copy(SystemDisk(), str(tmp_path))
 

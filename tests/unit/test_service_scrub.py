@@ -31,6 +31,7 @@ from sos.service.access import CatalogAccess
 from sos.service.damaged import Damaged
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import Position, Remembered, ScrubMemory
+from tests.faults.calls import failing
 from tests.unit.catalog_samples import Log, create_bucket, formation, inline_body, put, run
 from tests.unit.member_samples import addresses_of
 
@@ -505,14 +506,10 @@ def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenarios 38, 47: each pass ended there without a word, and nothing behind it was read again."""
-
-    def refuse(*_: object) -> None:
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-
     for number in (1, 2):
         bed.run(bed.store(number, 20 * KIB))
     _flip(bed.path(1), 5)
-    monkeypatch.setattr(os, "rename", refuse)
+    monkeypatch.setattr(os, "rename", failing(errno.ENOSPC))
 
     values = bed.run(bed.scrub.run_now(bed.reports.append))
 
@@ -617,9 +614,6 @@ def test_a_pass_on_request_says_what_ended_it(bed: Bed, monkeypatch: pytest.Monk
     """With Debian 12's Python `sos scrub --now` said "ExceptionGroup: (1 sub-exception)"."""
     bed.run(bed.store(1, 20 * KIB))
 
-    def pread(descriptor: int, count: int, offset: int) -> bytes:
-        raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM))
-
-    monkeypatch.setattr(os, "pread", pread)
+    monkeypatch.setattr(os, "pread", failing(errno.ENOMEM))
     with pytest.raises(Unavailable, match="out of memory"):
         bed.run(bed.scrub.run_now(bed.reports.append))
