@@ -98,6 +98,11 @@ class Corruption(SosError):
 class BadRow(Corruption):
     """A row of the catalog fails its checksum. Every read of it notices that, unlike a page that is lost or of another time."""
 
+    def __init__(self, message: str, row_key: bytes, value: bytes) -> None:
+        super().__init__(message)
+        self.row_key = row_key
+        self.value = value
+
 
 class StartRefused(SosError):
     """The node cannot start. ``str(self)`` is one line that says what to do; no traceback is shown."""

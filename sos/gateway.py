@@ -129,6 +129,7 @@ class Gateway:
     peers: PeerClient
     peer_server: PeerServer
     blob_reader: BlobReader
+    elsewhere: Elsewhere
     notices: HolderNotices
     puller: Puller
     snapshots: SnapshotServer
@@ -299,8 +300,6 @@ async def open_gateway(
     siblings = Siblings(inheritance.siblings, inheritance.gateway)
     stack.callback(siblings.close)
     courtesy = Courtesy(edges.clock, siblings=siblings)
-    access = CatalogAccess(link, reader, courtesy=courtesy)
-    link.on_state(access.follow_generation)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
     files = await _open_files(inheritance, f"{data}/blobs", edges, siblings)
@@ -310,6 +309,9 @@ async def open_gateway(
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
     peers = PeerClient(identity, ids=edges.ids)
     stack.push_async_callback(peers.close)
+    elsewhere = Elsewhere(members=members, peers=peers, self_id=state.node)
+    access = CatalogAccess(link, reader, courtesy=courtesy, find_original=elsewhere.find_original)
+    link.on_state(access.follow_generation)
     notices = HolderNotices(
         link,
         self_id=state.node,
@@ -336,6 +338,7 @@ async def open_gateway(
         clock=edges.clock,
     )
     notices.serve(peer_server)
+    elsewhere.serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
     snapshots = SnapshotServer(
         data / "catalog",
         floor_bytes=disk_sizes(config).floor,
@@ -375,6 +378,7 @@ async def open_gateway(
         peers=peers,
         peer_server=peer_server,
         blob_reader=blob_reader,
+        elsewhere=elsewhere,
         notices=notices,
         puller=puller,
         snapshots=snapshots,
@@ -541,7 +545,6 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         room=UploadRoom(_memory(gateway.config).uploads),
     )
     stack.push_async_callback(writer.close)
-    elsewhere = Elsewhere(members=gateway.members, peers=gateway.peers, self_id=gateway.self_id)
     bodies = BodyStore(
         gateway.access,
         members=gateway.members,
@@ -557,7 +560,7 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         members=gateway.members,
         reader=gateway.blob_reader,
         clock=clock,
-        elsewhere=elsewhere,
+        elsewhere=gateway.elsewhere,
     )
     uploads = UploadService(
         gateway.access,
@@ -567,7 +570,7 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         clock=clock,
         ids=ids,
     )
-    elsewhere.serve(gateway.peer_server, objects)
+    gateway.elsewhere.serve(gateway.peer_server, objects)
     return UseCases(buckets=BucketService(gateway.access, clock), objects=objects, uploads=uploads)
 
 

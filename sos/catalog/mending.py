@@ -35,7 +35,7 @@ from sos.catalog.environment import (
     sync_path,
 )
 from sos.catalog.model import BlobId, BlobRecord, ObjectRecord, PartRecord
-from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, record_hash, unseal
+from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.rules.view import AddBlob, AddInline, AddOwed, SetInlineCount
 from sos.catalog.seeking import rows_of
 from sos.catalog.store import check_format
@@ -94,13 +94,11 @@ def _copy_sound(source: Transaction, target: Environment) -> tuple[int, int]:
 
 def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
     """Raises: Corruption, for another row that is damaged."""
-    try:
-        unseal(row_key, value)
-    except Corruption:
-        if row_key.startswith(keys.INLINE):
-            return True
-        raise
-    return False
+    if is_sealed(row_key, value):
+        return False
+    if not row_key.startswith(keys.INLINE):
+        raise bad_row(row_key, value)
+    return True
 
 
 class _Mender(RowWriter):

@@ -69,8 +69,18 @@ def unseal(row_key: bytes, value: bytes) -> bytes:
     """The checked body of a stored value. Raises: Corruption."""
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
-        raise BadRow(f"{describe(row_key)}: checksum does not match")
+        raise bad_row(row_key, value)
     return body
+
+
+def is_sealed(row_key: bytes, value: bytes) -> bool:
+    """Whether ``unseal`` takes it."""
+    return seal(row_key, value[CHECKSUM_BYTES:]) == value
+
+
+def bad_row(row_key: bytes, value: bytes) -> BadRow:
+    """What to raise for a value that is not sealed."""
+    return BadRow(f"{describe(row_key)}: checksum does not match", row_key, value)
 
 
 def record_hash(value: bytes) -> int:
@@ -86,7 +96,7 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
     """
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
-        raise BadRow(f"{describe(row_key)}: checksum does not match")
+        raise bad_row(row_key, value)
     try:
         fields = unpack(body)
     except PackingError as error:

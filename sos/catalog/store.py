@@ -37,6 +37,7 @@ from sos.catalog.environment import (
 )
 from sos.catalog.model import FormationRecord
 from sos.catalog.records import State
+from sos.catalog.restoring import restore
 from sos.catalog.views import View, open_view
 from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, Corruption, FatalStop
 from sos.failpoints import hit
@@ -187,6 +188,21 @@ class CatalogStore:
         self._durable_index = self._state.index
         self._state = batch.state
         hit("apply.after_commit")
+
+    def restore_row(self, row_key: bytes, original: bytes) -> bool:
+        """Give a rotten row its old value; False if there is no such row any more. Commits what ``apply`` holds.
+
+        Raises: FatalStop, as ``apply`` does; also if ``original`` is not that value (``restoring.is_original``).
+        """
+        self.commit()
+        with self._ending_on_failure():
+            transaction = begin(self._environment, write=True)
+            try:
+                is_restored = restore(transaction, row_key, original)
+                transaction.commit()
+            finally:
+                transaction.abort()  # does nothing after a commit
+        return is_restored
 
     @contextmanager
     def _ending_on_failure(self) -> Iterator[None]:

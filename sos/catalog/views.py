@@ -222,6 +222,10 @@ class RowReader:
         row_key = cursor.key()
         return (row_key, cursor.value()) if row_key.startswith(start) else None
 
+    def stored(self, row_key: bytes) -> bytes | None:
+        """The value of a row, unchecked; None proves nothing."""
+        return self._get(row_key)
+
     def holders(self, blob: BlobId) -> tuple[NodeId, ...]:
         """Nodes with a copy of a blob in files, in order of name, also such as are no members (any more)."""
         record = self._row(keys.blob_key(blob), records.decode_blob)

@@ -12,6 +12,7 @@ from typing import Any, Final
 from sos.catalog.answers import Result
 from sos.catalog.codec import decode_formation, has_long_report
 from sos.catalog.commands import Command
+from sos.catalog.keys import describe
 from sos.catalog.model import BlobId, FormationRecord, NodeId
 from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
@@ -429,6 +430,16 @@ class Member:
     ) -> None:
         self.holders.add(gained, lost, lambda is_done: connection.answer_holders(report, is_done))
 
+    def restore_row(self, row_key: bytes, original: bytes) -> None:
+        """Not while the catalog takes no writes: then the gateway meets the row again, and reports damage."""
+        try:
+            if self._is_closed or not self._has_apply_room():
+                return
+            if self.store.restore_row(row_key, original):
+                log.error("core.catalog.restored", row=describe(row_key))
+        except FatalStop as error:
+            self.stop(error)
+
     def gateway_lost(self, connection: Connection) -> None:
         """Its jobs ended with it, and perhaps it knew of lost copies that it had not told yet."""
         self.jobs.gateway_lost(connection)
@@ -439,9 +450,9 @@ class Member:
         """Whether gateway 0, which works on jobs, is there."""
         return self._link.first_gateway() is not None
 
-    def gateway_processes(self) -> set[int]:
-        """Process ids of the gateways that are connected."""
-        return {connection.pid for connection in self._link.connections if connection.pid}
+    def take_silent_gateways(self) -> set[int]:
+        """Their process ids; as ``LinkServer.take_silent``."""
+        return {connection.pid for connection in self._link.take_silent() if connection.pid}
 
     def _are_counted(self, blobs: Sequence[BlobId]) -> bool:
         if not blobs:

@@ -390,6 +390,10 @@ class CoreProcess:
         """A gateway read a record that fails its checksum: this node stops."""
         self.stop_now(FatalStop(f"gateway: {text}", exit_code=EXIT_DAMAGE))
 
+    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None:
+        if self._member is not None:
+            self._member.restore_row(row_key, original)
+
     def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None:
         self.metrics.answer(connection, scrape, samples)
 

@@ -209,7 +209,7 @@ class Rounds:
         node.log_holds.update(node.peers.applied)
         node.raft.compact(node.store.durable_index)
         node.store.clear_stale_readers()
-        self._stopped.look(node.store.reading_processes() | node.gateway_processes())
+        self._stopped.look(node.store.reading_processes(), node.take_silent_gateways())
         with node.store.view() as view:
             digests = view.digests()
             if node.raft.is_leader and view.is_releasing():

@@ -1,24 +1,26 @@
-"""Ends gateways that stay stopped (faults.md, scenario 93).
+"""Ends gateways that stay stopped, or hang (faults.md, scenario 93).
 
 LMDB reuses no page that a reader may still look at. A process that is stopped (SIGSTOP, a debugger, a full terminal) and
 holds a view would so make the catalog grow with every write until the disk is full; one that holds none would
-hold up the jobs of its node, and all that the core sends it. Killed, it is replaced by the supervisor.
+hold up the jobs of its node, and all that the core sends it. So does one whose loop sleeps for good, as for a thread
+that died at its start. Killed, it is replaced by the supervisor. One that computes or waits for a disk is left alone.
 """
 
 from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterable
+from collections.abc import Set
 from typing import Final
 
 from sos.telemetry import log
 
 _STOPPED: Final = "T"
+_ASLEEP: Final = "S"
 
 
 class StoppedReaders:
-    """Called once a second with the processes that hold a view, or a link to the core."""
+    """Called once a second with the processes that hold a view, and the gateways that gave no sign."""
 
     def __init__(self, parent: int, looks_max: int) -> None:
         """``parent``: the node's supervisor. The reader table may hold a number that a stranger has by now.
@@ -29,20 +31,24 @@ class StoppedReaders:
         self._looks_max = looks_max
         self._looks: dict[int, int] = {}
 
-    def look(self, reading: Iterable[int]) -> None:
-        """Count who is stopped, and kill whoever stays so."""
+    def look(self, reading: Set[int], silent: Set[int] = frozenset()) -> None:
+        """Count who is stopped, or silent and asleep, and kill whoever stays so."""
+        states = {pid: self._state(pid) for pid in reading | silent}
         self._looks = {
-            pid: self._looks.get(pid, 0) + 1 for pid in set(reading) if self._is_stopped(pid)
+            pid: self._looks.get(pid, 0) + 1
+            for pid, state in states.items()
+            if state == _STOPPED or (state == _ASLEEP and pid in silent)
         }
         for pid, looks in self._looks.items():
             if looks >= self._looks_max:
-                log.error("core.stopped_reader.killed", pid=pid, seconds=looks)
+                log.error("core.stopped_reader.killed", pid=pid, state=states[pid], seconds=looks)
                 os.kill(pid, signal.SIGKILL)
 
-    def _is_stopped(self, pid: int) -> bool:
+    def _state(self, pid: int) -> str | None:
+        """As in proc(5); None of one that is gone, or not of this node."""
         try:
             with open(f"/proc/{pid}/stat") as file:
                 state, parent = file.read().rpartition(")")[2].split()[:2]
         except OSError:
-            return False
-        return state == _STOPPED and int(parent) == self._parent
+            return None
+        return state if int(parent) == self._parent else None

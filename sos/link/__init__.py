@@ -12,6 +12,7 @@ Gateway side:
     await link.barrier() -> Barrier(generation, index)           raises Unavailable
     await link.report_holders(gained, lost)                      raises Unavailable
     link.report_damage("table objects, key ...")                 the core stops as for an I/O error
+    link.restore_row(row_key, original)                          the core puts back a rotten small body
     link.state -> NodeState (newest the core pushed)             link.on_state(callback)
     link.on_job(handler)                                         async handler(Job, JobProgress) -> dict
     link.on_metrics(callable -> list of plain samples)           answered when the core is scraped

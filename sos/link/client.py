@@ -31,6 +31,7 @@ from sos.sockets import adopt
 
 _RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connect costs 50 us
 _SWEEP_S: Final = 0.05  # deadlines are seconds: one timer for all is cheaper than one each
+_ALIVE_S: Final = 0.9  # the core looks once a second
 _RETRY_S: Final = 0.025  # after "no leader": an election takes half a second at least
 
 JobHandler = Callable[[Job, "JobProgress"], Awaitable[dict[str, Any]]]
@@ -77,6 +78,7 @@ class CoreLink:
         self._is_flush_due = False
         self._applied_index = 0
         self._is_serving = False
+        self._alive_at_s = 0.0
         self._runner: asyncio.Task[None] | None = None
 
     # --- life -------------------------------------------------------------------------------------
@@ -161,6 +163,10 @@ class CoreLink:
         """The catalog failed a checksum here: the core stops as for an I/O error (design, 11)."""
         self.send_frame(encode_frame(Kind.DAMAGE, text[:1000]))
 
+    def restore_row(self, row_key: bytes, original: bytes) -> None:
+        """Have the core put back a rotten row; it has done so, if it can, before it passes a later barrier."""
+        self.send_frame(encode_frame(Kind.RESTORE, row_key, original))
+
     def set_serving(self) -> None:
         """This gateway answers S3 requests from now on: without one the node is not ready."""
         self._is_serving = True
@@ -204,6 +210,9 @@ class CoreLink:
 
     def _sweep(self) -> None:
         self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
+        if (now_s := self._loop.time()) >= self._alive_at_s:
+            self._alive_at_s = now_s + _ALIVE_S
+            self.send_frame(encode_frame(Kind.ALIVE))
         self._operations.expire()
         self._rounds.expire(
             NodeFull("no room for log entries")

@@ -41,6 +41,8 @@ class Kind(IntEnum):
     METRICS = 8
     TAKES_JOBS = 9
     SERVING = 10  # this gateway answers S3 requests from the catalog now
+    RESTORE = 11  # the key of a rotten row, and its original value
+    ALIVE = 12  # this gateway's loop turns
     STATE = 32
     RESULTS = 33
     BARRIER_PASSED = 34

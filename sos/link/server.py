@@ -61,6 +61,8 @@ class LinkHandler(Protocol):
 
     def on_damage(self, connection: Connection, text: str) -> None: ...
 
+    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None: ...
+
     def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None: ...
 
 
@@ -72,6 +74,7 @@ class Connection(asyncio.Protocol):
         self.pid = 0  # of its process, where the system tells
         self.takes_jobs = False
         self.is_serving = False
+        self.is_alive = True  # it said so since ``LinkServer.take_silent``
         self._server = server
         self._handler = handler
         self._buffer = FrameBuffer()
@@ -147,6 +150,10 @@ class Connection(asyncio.Protocol):
             self._handler.on_job_done(self, fields[1], fields[2] is True, fields[3])
         elif kind == Kind.DAMAGE and count == 2:
             self._handler.on_damage(self, str(fields[1]))
+        elif kind == Kind.RESTORE and [*map(type, fields[1:])] == [bytes, bytes]:
+            self._handler.on_restore(self, fields[1], fields[2])
+        elif kind == Kind.ALIVE and count == 1:
+            self.is_alive = True
         elif kind == Kind.SERVING and count == 1:
             self.is_serving = True
         elif kind == Kind.TAKES_JOBS and count == 1:
@@ -214,6 +221,13 @@ class LinkServer:
     def is_serving(self) -> bool:
         """Whether some gateway answers S3 requests."""
         return any(connection.is_serving for connection in self.connections)
+
+    def take_silent(self) -> list[Connection]:
+        """The gateways whose loop gave no sign since the last call; each that runs gives one every second."""
+        silent = [connection for connection in self.connections if not connection.is_alive]
+        for connection in self.connections:
+            connection.is_alive = False
+        return silent
 
     def first_gateway(self) -> Connection | None:
         """The connection of gateway 0, once it takes jobs."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from sos.catalog.environment import LmdbError
 from sos.catalog.model import Stored
 from sos.catalog.reader import ViewBehind
+from sos.catalog.restoring import bad_small_body
 from sos.catalog.rules.current import has_lock, lifecycle
 from sos.catalog.views import View
 from sos.errors import BadRow, ClockOff, Corruption, NotAllowed, Unavailable
@@ -18,7 +19,7 @@ from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.service.lookups import Lookups
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Container, Iterator
     from types import TracebackType
 
     from sos.catalog.answers import Rejection, Result
@@ -97,6 +98,8 @@ class CatalogLink(Protocol):
 
     def report_damage(self, text: str) -> None: ...
 
+    def restore_row(self, row_key: bytes, original: bytes) -> None: ...
+
 
 class Views(Protocol):
     """What the use cases need of ``sos.catalog.reader.CatalogReader``."""
@@ -146,9 +149,15 @@ class CatalogAccess:
     """The link and the reader of one gateway, joined by the rules of design 6."""
 
     def __init__(
-        self, link: CatalogLink, reader: Views, *, courtesy: Courtesy | None = None
+        self,
+        link: CatalogLink,
+        reader: Views,
+        *,
+        courtesy: Courtesy | None = None,
+        find_original: Callable[[BadRow], Awaitable[bytes]] | None = None,
     ) -> None:
-        """``courtesy``: is told how long clients wait for the cluster."""
+        """``courtesy``: is told how long clients wait for the cluster. ``find_original``: as that of ``Elsewhere``."""
+        self._find_original = find_original
         self.link = link
         self._courtesy = courtesy
         self.lookups = Lookups()
@@ -229,7 +238,7 @@ class CatalogAccess:
     ) -> T:
         """``query`` of a view that shows every write acknowledged before this call, and that admits this request.
 
-        ``elsewhere``: asks another member for the same, if the catalog turns out to be damaged here.
+        A rotten small body is put back first. ``elsewhere``: asks another member for the same, if there is other damage here.
         Raises: Unavailable when no barrier was possible, or when the catalog is damaged here (then the
         core is told, which stops as for an I/O error: design 11). NotAllowed.
         """
@@ -237,6 +246,7 @@ class CatalogAccess:
         passing = self.link.barrier()
         barrier = await (passing if admission is None else self._watched("read", passing))
         waited_s = 0.0
+        restored: tuple[bytes, ...] = ()
         while True:
             try:
                 with self._view_after(barrier) as view:
@@ -249,9 +259,9 @@ class CatalogAccess:
                 if waited_s >= READ_BARRIER_S_MAX:
                     raise Unavailable("the catalog view is behind the barrier") from error
             except Corruption as error:
-                if elsewhere is None:
-                    raise self.damaged(error) from error
-                return await self._ask(elsewhere, error)
+                if (row_key := await self._restore(error, restored)) is None:
+                    return await self._ask(elsewhere, error)
+                restored += (row_key,)
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
 
@@ -275,15 +285,39 @@ class CatalogAccess:
             asyncio.get_running_loop().call_soon(shared.end)
         return shared
 
-    async def _ask(self, elsewhere: Callable[[], Awaitable[T]], error: Corruption) -> T:
-        """This request is answered, then the node stops."""
-        self._waits_begun += 1
+    async def _restore(self, error: Corruption, tried: Container[bytes]) -> bytes | None:
+        """The key of a rotten small body that the core was given back; None: ``error`` stands. Raises: Unavailable."""
+        bad = bad_small_body(error)
+        if bad is None or bad.row_key in tried or self._find_original is None:
+            return None
+        with self._waiting():
+            try:
+                original = await self._find_original(bad)
+            except Unavailable:
+                return None
+            self.link.restore_row(bad.row_key, original)
+            await self.link.barrier()
+        return bad.row_key
+
+    async def _ask(self, elsewhere: Callable[[], Awaitable[T]] | None, error: Corruption) -> T:
+        """This request is answered, if ``elsewhere`` can; then the node stops. Raises: Unavailable."""
+        if elsewhere is None:
+            raise self.damaged(error) from error
         try:
-            return await elsewhere()
+            with self._waiting():
+                return await elsewhere()
         finally:
-            self._waits_ended += 1
             looks_max = _LAST_ANSWER_LOOKS_MAX if isinstance(error, BadRow) else 1
             self._report_when_quiet(str(error), looks_max)
+
+    @contextmanager
+    def _waiting(self) -> Iterator[None]:
+        """A client waits for another member. ``_watched`` does the same without a call, as it does for every request."""
+        self._waits_begun += 1
+        try:
+            yield
+        finally:
+            self._waits_ended += 1
 
     def _report_when_quiet(self, text: str, looks_max: int) -> None:
         """The report ends the node and cuts every request off: first a moment in which nobody waited, for answers to leave."""
@@ -307,12 +341,26 @@ class CatalogAccess:
         except Corruption as error:
             raise self.damaged(error) from error
 
-    async def look(self, query: Callable[[View], T], *, elsewhere: Callable[[], Awaitable[T]]) -> T:
-        """As ``peek``; if the catalog turns out to be damaged here, what another member says."""
-        try:
-            return self._look(query)
-        except Corruption as error:
-            return await self._ask(elsewhere, error)
+    async def look(
+        self,
+        query: Callable[[View], T],
+        *,
+        elsewhere: Callable[[], Awaitable[T]] | None = None,
+        on_restored: Callable[[], None] = lambda: None,
+    ) -> T:
+        """As ``peek``, but damage is met as by ``read``. ``on_restored``: called for each small body that was put back."""
+        restored: set[bytes] = set()
+        while True:
+            try:
+                answer = self._look(query)
+            except Corruption as error:
+                if (row_key := await self._restore(error, restored)) is None:
+                    return await self._ask(elsewhere, error)
+                restored.add(row_key)
+            else:
+                for _ in restored:
+                    on_restored()
+                return answer
 
     def _look(self, query: Callable[[View], T]) -> T:
         try:

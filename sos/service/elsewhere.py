@@ -2,6 +2,7 @@
 
 The other member answers after a barrier of its own, which began after the request did: its answer is as current
 as this node's would have been. It speaks for one request; the node that found the damage reports it, and stops.
+Only for a rotten small body it need not: that row is fetched as it lies there, and put back (docs/decisions/0109).
 """
 
 from __future__ import annotations
@@ -9,14 +10,16 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from sos.blob.peer import one_piece
 from sos.blob.peer_errors import Damaged, NotHere
 from sos.blob.wire import Status
 from sos.catalog.answers import Rejection
 from sos.catalog.fields import checksum_fields, checksum_from, items
+from sos.catalog.keys import INLINE
 from sos.catalog.model import AccessKeyId, Expiry, NodeId, UploadId
 from sos.catalog.records import decode_object, encode_object, seal
-from sos.checksum import crc64nvme
-from sos.errors import Corruption, Unavailable
+from sos.catalog.restoring import is_original
+from sos.errors import BadRow, Corruption, Unavailable
 from sos.limits import KIB
 from sos.packing import pack, unpack
 from sos.service.access import SERVED_INDEX
@@ -25,7 +28,7 @@ from sos.service.requests import Found, Target
 from sos.telemetry import log
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import Awaitable, Callable
 
     from sos.blob.exchange import PeerExchange
     from sos.blob.peer import PeerServer
@@ -35,6 +38,7 @@ if TYPE_CHECKING:
 ROUTE: Final = "/object"
 _VERSION_ROUTE: Final = "/object/version"  # an older release takes no longer question at ROUTE
 _PARTS_ROUTE: Final = "/object/parts"
+_ROW_ROUTE: Final = "/object/row"
 T = TypeVar("T")
 _ROW_KEY: Final = b"object"  # what the record is sealed under on its way
 _QUESTION_BYTES_MAX: Final = 16 * KIB
@@ -87,6 +91,28 @@ class Elsewhere:
         answers = {ROUTE: about_key, _VERSION_ROUTE: about_version, _PARTS_ROUTE: about_parts}
         for route, answer in answers.items():
             server.add_route("POST", route, partial(_answer, answer))
+
+    def serve_rows(self, server: PeerServer, stored: Callable[[bytes], bytes | None]) -> None:
+        """``stored``: as ``View.stored``. Unchecked, or two members with the same rotten row would wait for each other."""
+
+        async def about_row(question: bytes) -> list[Any]:
+            (row_key,) = unpack(question)
+            if not (type(row_key) is bytes and row_key.startswith(INLINE)):
+                raise ValueError("no small body")
+            return [stored(row_key)]
+
+        server.add_route("POST", _ROW_ROUTE, partial(_answer, about_row))
+
+    async def find_original(self, bad: BadRow) -> bytes:
+        """The value that a small body's row had before it rotted. Raises: Unavailable."""
+
+        def original(fields: list[Any]) -> bytes:
+            (offered,) = fields
+            if offered is None or not is_original(bad.row_key, rotten=bad.value, offered=offered):
+                raise Corruption("it has no row that fits")
+            return bytes(offered)
+
+        return await self._ask(_ROW_ROUTE, [bad.row_key], original)
 
     async def find(
         self, target: Target, *, with_body: bool, part_number: int | None
@@ -194,8 +220,4 @@ async def _answer(find: Callable[[bytes], Awaitable[list[Any]]], exchange: PeerE
     except (ValueError, TypeError):
         await exchange.answer(Status.BAD_REQUEST, "not a question about an object")
         return
-    await exchange.answer_body(_one_piece(pack(fields)))
-
-
-async def _one_piece(data: bytes) -> AsyncIterator[tuple[bytes, int]]:
-    yield data, crc64nvme(data)
+    await exchange.answer_body(one_piece(pack(fields)))

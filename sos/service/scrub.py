@@ -1,5 +1,6 @@
 """Re-reads every replica that the catalog counts here, puts bad ones away, and sees that they are made again. Then
-every record of the catalog: small bodies lie there. A damaged one ends the node, which comes back and is healed.
+every record of the catalog: small bodies lie there, and a rotten one is put back from another member. Other damage
+there ends the node, which comes back and is healed.
 
 A bad or missing copy is reported lost, as a read that meets it does; then it is owed, and resync brings it back
 from a good holder. Two ways: at a configured pace, for ever; and one pass as fast as the disk gives (`sos scrub
@@ -12,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence, Set
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sos.blob.checking import SLICE_BYTES, Checked, Expected, State, groups, not_sound
 from sos.blob.reading import Unreadable
@@ -55,6 +56,7 @@ _MENDING_BYTES_S: Final = 10 * MIB
 _RETRY_S: Final = 60.0
 _SAVE_S: Final = 10.0  # what a restart reads again at most, at the pace
 
+T = TypeVar("T")
 Report = Callable[[dict[str, Any]], None]
 
 
@@ -221,7 +223,7 @@ class Scrub:
 
         Blobs that are named meanwhile wait for the next pass: clients may write faster than this reads.
         """
-        last = self._access.peek(lambda view: view.last_blob())
+        last = await self._look(position, lambda view: view.last_blob())
         position.bytes_total = self._bytes_total()
         while await self._may_go_on(position, pace):
             if position.is_in_catalog:
@@ -229,7 +231,7 @@ class Scrub:
                     return
                 continue
             await asyncio.sleep(0)  # requests go first, also where nothing is here to read
-            page = self._access.peek(_named_page(position.after))
+            page = await self._look(position, _named_page(position.after))
             page = [record for record in page if record.blob <= last]
             mine = [_expected(record) for record in page if self._self_id in record.holders]
             if pace is None:
@@ -253,20 +255,32 @@ class Scrub:
 
     async def _check_records(self, position: Position, pace: Pace | None) -> bool:
         """Some records of the catalog; False behind the last. Raises: Unavailable: damaged, the core was told."""
-        last, size_bytes = self._access.peek(lambda view: view.check_rows(position.after, _PAGE))
+        last, size_bytes = await self._look(
+            position, lambda view: view.check_rows(position.after, _PAGE)
+        )
         if pace is not None:
             await pace.take(size_bytes)
         else:
             await asyncio.sleep(0)  # requests go first
-        position.after = b"" if last is None else self._within_table(position, last)
+        position.after = b"" if last is None else await self._within_table(position, last)
         return last is not None
 
-    def _within_table(self, position: Position, key: bytes) -> bytes:
+    async def _within_table(self, position: Position, key: bytes) -> bytes:
         """Where the walk goes on after ``key``: rows that came after it entered their table wait for the next pass."""
         table = key[: keys.PREFIX_BYTES]
         if not position.table_end.startswith(table):
-            position.table_end = self._access.peek(lambda view: view.last_key_of(table))
+            position.table_end = await self._look(position, lambda view: view.last_key_of(table))
         return key if key < position.table_end else keys.behind(table)
+
+    async def _look(self, position: Position, query: Callable[[View], T]) -> T:
+        """``query`` of rows among or beside which a small body may have rotted. Raises: Unavailable."""
+
+        def count() -> None:
+            position.found += 1
+            self._found += 1
+            self._repaired += 1
+
+        return await self._access.look(query, on_restored=count)
 
     async def _add_up_records(self) -> None:
         """Finds a page of another time, whose records are all sound. Raises: Unavailable; if for damage, the core was told.

@@ -162,6 +162,9 @@ class DirectLink:
     def report_damage(self, text: str) -> None:
         self.damage.append(text)
 
+    def restore_row(self, row_key: bytes, original: bytes) -> None:
+        raise AssertionError("there is no other member")
+
 
 @dataclass
 class Endpoint:

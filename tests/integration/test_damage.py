@@ -17,6 +17,7 @@ from sos.catalog import keys
 from tests.compat.raw import Credentials, RawClient
 from tests.faults.capabilities import needs
 from tests.faults.strace import injected
+from tests.integration.changing import run_sos
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.stores import (
     BUCKET,
@@ -247,6 +248,10 @@ def _damage_rows(node: TestNode, *names: str) -> None:
             value = bytearray(transaction.get(row_key) or b"")
             # In its MD5, if it has one: there only the checksum tells.
             value[value.index(md5) if md5 and md5 in value else len(value) // 2] ^= 1
+            if row_key.startswith(keys.INLINE):
+                value[0] ^= (
+                    1  # with its checksum gone too, no other member's row can be told to be the same
+                )
             transaction.put(row_key, bytes(value))
     environment.close()
 
@@ -289,6 +294,41 @@ def _get_at_once(node: TestNode, asked: list[tuple[str, str]]) -> list[Reply]:
             tell_gateways(signal.SIGCONT)
 
 
+def _rot_body(node: TestNode, body: bytes) -> None:
+    """One bit of a small body, in the file of the running node."""
+    (file,) = node.data.glob("catalog/*/data.mdb")
+    _flip(file, file.read_bytes().index(body[:64]) + 100)
+
+
+def test_rotten_small_bodies_are_put_back_and_nobody_stops(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A scrub that met one flipped bit on each of two members ended the cluster. Each body has one sound copy here."""
+    bodies = {f"rots-{number}": content(f"rots-{number}", 9 * KIB) for number in range(3)}
+    # The node's own rounds check the rows at both ends of this table (decision 94).
+    for key, body in {"first": b"sound", **bodies, "last": b"sound"}.items():
+        put_ok(cluster.nodes[0], key, body)
+    check_all(cluster, bodies)
+    processes = [node.children() for node in cluster.nodes]
+    for node, kept in zip(cluster.nodes, bodies, strict=True):
+        for key in bodies.keys() - {kept}:
+            _rot_body(node, bodies[key])
+    node = cluster.nodes[0]
+    monkeypatch.setenv("SOS_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
+
+    reply = get(node, "rots-1")
+    scrub = run_sos("scrub", "--now", "--admin", f"{node.host}:{node.admin_port}")
+
+    assert (reply.status, reply.body) == (200, bodies["rots-1"])
+    assert scrub.returncode == 0, scrub.stdout + scrub.stderr
+    assert [node.children() for node in cluster.nodes] == processes
+    for node in cluster.nodes:
+        assert node.log_path.read_text().count("core.catalog.restored") == 2
+        with catalog_view(node) as view:
+            assert view.scan_digest() == view.digests().record_sum
+    check_all(cluster, bodies)
+
+
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:
@@ -305,6 +345,7 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     # In sync may be a moment behind: now its rows are there.
     assert get(node, "parts").body == bodies["parts"]
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
+    answered = node.log_path.read_text().count("service.elsewhere.answered")
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
     asked = [("body", "versionId=null"), ("parts", "partNumber=1")]
@@ -319,7 +360,9 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
         return '"exit_code": 76' in node.log_path.read_text()
 
     until(has_stopped, "the core stops", 20)
-    assert node.log_path.read_text().count("service.elsewhere.answered") == len(bodies) + 3
+    assert (
+        node.log_path.read_text().count("service.elsewhere.answered") == answered + len(bodies) + 3
+    )
     for key, body in bodies.items():
         assert get(other, key).body == body
         assert get(cluster.nodes[1], key).body == body

@@ -93,6 +93,22 @@ def test_a_gateway_that_stays_stopped_is_replaced(cluster: Cluster) -> None:
     assert get_settled(node, "key").body == _INLINE
 
 
+def test_a_gateway_that_hangs_is_replaced(cluster: Cluster) -> None:
+    """One waited for ever for a thread that had died for lack of memory, with its node ready."""
+    (node,) = cluster.nodes
+    pid = node.children()["gateway-0"]
+    gate_of(node, _POINT).touch()
+    with ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(get, node, "key")
+        until((cluster.directory / "reading").exists, "the gateway hangs", 20)
+        gate_of(node, _POINT).unlink()
+
+        restart(cluster, node, "gateway-0", pid)
+
+        assert isinstance(reading.exception(), OSError)
+    assert get_settled(node, "key").body == _INLINE
+
+
 def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
     """Scenario 95: a gateway finds rows on pages far beyond the end that the file had when it opened it."""
     (node,) = cluster.nodes

@@ -117,6 +117,16 @@ def test_a_deep_data_directory_is_no_obstacle(tmp_path: Path) -> None:
     _run(deep, test)
 
 
+def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
+    """Without them its core would take it for one that hangs, and kill it."""
+
+    async def test(script: Script, link: CoreLink) -> None:
+        for _ in range(2):
+            assert await script.next(Kind.ALIVE) == [Kind.ALIVE]
+
+    _run(tmp_path, test)
+
+
 def test_operations_of_one_turn_share_a_frame(tmp_path: Path) -> None:
     """Batching: many callers, one frame; answers find their callers."""
 

@@ -375,7 +375,7 @@ MUTANTS: Final = (
         "a catalog record's checksum is not looked at",
         "P7 P11",
         "catalog/records.py",
-        '        raise BadRow(f"{describe(row_key)}: checksum does not match")\n    try:\n',
+        "        raise bad_row(row_key, value)\n    try:\n",
         "        pass\n    try:\n",
         "unit/test_catalog_store.py::test_a_damaged_record_is_never_returned",
         "sim/test_directed.py::test_a_rotten_row_that_still_parses_is_not_believed",

@@ -23,6 +23,7 @@ from sos.catalog.environment import READERS_MAX, read_pointer, used_bytes
 from sos.catalog.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader, ViewBehind
+from sos.catalog.records import decode_inline, encode_inline, seal
 from sos.catalog.store import CatalogStore, check_snapshot, verify_snapshot
 from sos.catalog.views import View
 from sos.core.stopped import StoppedReaders
@@ -767,6 +768,70 @@ def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Pa
 
     assert answers == ["1 2 0", "behind", "1 3 1", "1 4 2", "1 4 2", "2 3 1", "behind"]
     assert store.clear_stale_readers() == 0
+
+
+def _with_small_body(path: Path) -> tuple[CatalogStore, bytes, bytes]:
+    """A catalog, and key and value of the row of its one small body."""
+    store = CatalogStore.create(path, formation())
+    log = Log()
+    run(store, log, create_bucket(), put("key", inline_body(1, bytes(range(256)) * 12)))
+    with store.view() as view:
+        row = view.inline_row(blob_id(1))
+    assert row is not None
+    return store, *row
+
+
+def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
+    """Invert bytes of a value in the file, under the open catalog."""
+    rotten = bytearray(value)
+    for span in spans:
+        rotten[span] = bytes(byte ^ 0xFF for byte in value[span])
+    at = store.file.read_bytes().index(value)
+    with store.file.open("r+b") as file:
+        file.seek(at)
+        file.write(rotten)
+
+
+@pytest.mark.parametrize(
+    "span", [slice(2, 3), slice(11, 12), slice(900, 1412)], ids=["checksum", "count", "sector"]
+)
+def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
+    """Scenario 47. Nothing changes that members compare."""
+    store, row_key, value = _with_small_body(path)
+    with store.view() as view:
+        digests = view.digests()
+    _overwrite(store, value, span)
+
+    assert store.restore_row(row_key, value)
+
+    assert not store.restore_row(row_key, value)
+    assert not store.restore_row(keys.inline_key(blob_id(2)), value)
+    with store.view() as view:
+        assert (view.digests(), view.scan_digest()) == (digests, digests.record_sum)
+
+
+@pytest.mark.parametrize(
+    ("spans", "count"),
+    [
+        ((slice(900, 901),), 2),
+        ((slice(2, 3),), 2),
+        ((slice(2, 3), slice(900, 901)), 1),
+        ((slice(900, 1413),), 1),
+    ],
+    ids=["of another time", "of another time, no checksum", "nothing to tell by", "too much"],
+)
+def test_a_row_that_may_not_be_the_original_is_not_put_back(
+    path: Path, spans: tuple[slice, ...], count: int
+) -> None:
+    """A count of another index would free the body too early, or never."""
+    store, row_key, value = _with_small_body(path)
+    offered = seal(row_key, encode_inline(count, decode_inline(row_key, value)[1]))
+    _overwrite(store, value, *spans)
+
+    with pytest.raises(FatalStop) as stop:
+        store.restore_row(row_key, offered)
+
+    assert stop.value.exit_code == EXIT_DAMAGE
 
 
 def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:

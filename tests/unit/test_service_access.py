@@ -139,7 +139,7 @@ def test_a_read_that_fails_ends_the_view_for_the_others() -> None:
 
 
 def _damaged(view: View) -> str:
-    raise BadRow("row")
+    raise BadRow("row", b"key", b"value")
 
 
 def _asks_another(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:

@@ -76,6 +76,9 @@ class ScriptedLink:
     def report_damage(self, text: str) -> None:
         raise AssertionError(text)
 
+    def restore_row(self, row_key: bytes, original: bytes) -> None:
+        raise AssertionError("there is no other member")
+
 
 @dataclass
 class RecordingWriter:

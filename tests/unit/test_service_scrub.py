@@ -63,6 +63,9 @@ class Catalog:
     async def read(self, query: Callable[[Any], Any]) -> Any:
         return self.peek(query)
 
+    async def look(self, query: Callable[[Any], Any], **_: object) -> Any:
+        return self.peek(query)
+
     def blob(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
