@@ -94,7 +94,7 @@ def _refuse_again(disk: Disk, path: str, wall_ms: int, why: str, *, incarnation:
 
     What ``incarnation`` put aside while it goes on being that, `sos recover` made again: it never came back empty.
     """
-    for aside in quarantine.list_aside(disk, path):
+    for aside in _list_aside(disk, path):
         made_ms = quarantine.made_ms(aside)
         is_recent = made_ms is not None and abs(wall_ms - made_ms) < _AGAIN_S * 1000
         is_asked_for = aside.why in _ASKED_FOR
@@ -104,6 +104,17 @@ def _refuse_again(disk: Disk, path: str, wall_ms: int, why: str, *, incarnation:
                 f"start {_AGAIN_S // 60} minutes after that tries again, `sos rejoin {path}` does at once",
                 exit_code=EXIT_DAMAGE,
             )
+
+
+def _list_aside(disk: Disk, path: str) -> tuple[quarantine.PutAside, ...]:
+    """What lies in quarantine. Raises: StartRefused if nothing could be put there."""
+    try:
+        return quarantine.list_aside(disk, path)
+    except FileNotFoundError as error:
+        raise StartRefused(
+            f"{path}/{quarantine.QUARANTINE_NAME} is a link that leads nowhere, and what this node has is to be put "
+            "there: mount its disk, or remove the link"
+        ) from error
 
 
 def _may_have_company(config: Config, disk: Disk) -> bool:
@@ -219,6 +230,7 @@ def rejoin_empty(
                 "that is left. Start the others first; `--force` if they serve, and only this machine cannot reach them. "
                 f"If the directory was only moved: `sos rejoin {path} --moved`"
             )
+        _list_aside(disk, path)  # before there is a new incarnation
         renewed = DataDirectory.renew(
             disk, path, name=name, ids=ids, wall_ms=clock.wall_ms(), why=_ASKED_FOR[knows_more]
         )

@@ -96,6 +96,21 @@ def test_whoever_has_company_leaves_one(tmp_path: Path, known: str) -> None:
     assert "keep it until this node is a member again" in warning
 
 
+def test_nothing_is_put_aside_behind_a_link_that_leads_nowhere(tmp_path: Path) -> None:
+    """The start ended with a traceback; `sos rejoin` failed after it had made a new incarnation."""
+    identity, config = _member(tmp_path, count=3).identity, _config(tmp_path)
+    assert note_damage(config, disk=DISK, identity=identity, listed=None, why="rot")
+    (tmp_path / "quarantine").symlink_to(tmp_path / "not-mounted")
+
+    with pytest.raises(StartRefused, match="quarantine is a link that leads nowhere"):
+        _start(config, ManualClock())
+    with pytest.raises(StartRefused, match="quarantine is a link that leads nowhere"):
+        _rejoin(tmp_path)
+
+    (tmp_path / "not-mounted").mkdir()
+    assert _start(config, ManualClock()).identity.formation == identity.formation
+
+
 def _damaged(path: Path, *, epoch: int = 0) -> DataDirectory:
     """The successor of a damaged member."""
     directory = _member(path, count=3)
