@@ -45,6 +45,23 @@ def main() -> int:
     os.umask(0o077)
     gc.set_threshold(_GC_THRESHOLD, 20, 20)
     log.configure(level=config.log.level, node=config.node.name, process="core")
+    try:
+        return _start_and_run(inheritance)
+    except (OSError, MemoryError, Shortage) as error:
+        if is_shortage(error):
+            log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
+            return EXIT_SHORT
+        refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
+        refused = refused or misplaced(error)
+        if refused is None:
+            raise
+        sys.stderr.write(f"sos: {refused}\n")
+        return refused.exit_code
+
+
+def _start_and_run(inheritance: Inheritance) -> int:
+    """The exit code. Raises: OSError, MemoryError, Shortage; also while it notes damage, or cleans up."""
+    config = inheritance.config
     opened: start.OpenDirectory | None = None
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
@@ -69,16 +86,6 @@ def main() -> int:
                 advice = f": {LOST_DIRECTORY_ADVICE}"
         sys.stderr.write(f"sos: {error}{advice}\n")
         return error.exit_code
-    except (OSError, MemoryError, Shortage) as error:
-        if is_shortage(error):
-            log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
-            return EXIT_SHORT
-        refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
-        refused = refused or misplaced(error)
-        if refused is None:
-            raise
-        sys.stderr.write(f"sos: {refused}\n")
-        return refused.exit_code
     except FatalStop as error:
         if (refused := misplaced(error)) is not None:
             sys.stderr.write(f"sos: {refused}\n")

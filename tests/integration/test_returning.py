@@ -11,13 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from sos.catalog.codec import encode_formation
 from sos.clock import SystemClock, SystemIds
 from sos.core.returning import rejoin_empty
 from sos.disk import SystemDisk
-from sos.errors import EXIT_DAMAGE, StartRefused
+from sos.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.raft.identity import DataDirectory, read_identity
 from sos.raft.journal_format import parse_progress
 from sos.raft.quarantine import Note, leave_note
+from tests.faults.capabilities import needs
 from tests.integration.changing import remove, run_sos
 from tests.integration.cluster import Cluster, TestNode
 from tests.integration.cores import Cores
@@ -31,6 +33,7 @@ from tests.integration.stores import (
     put_ok,
     wait_in_sync,
 )
+from tests.unit.catalog_samples import formation
 
 
 @pytest.fixture(scope="module")
@@ -356,3 +359,26 @@ def test_members_that_are_all_damaged_keep_what_they_have(cluster: Cluster) -> N
     for node in cluster.nodes:
         for key, body in _OBJECTS.items():
             assert get(node, key).body == body
+
+
+@needs("strace")
+def test_no_memory_while_damage_is_noted_is_a_shortage(tmp_path: Path) -> None:
+    """It was a traceback. Not 76, after which nobody starts the node: the next start finds the damage again."""
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        node.data.mkdir()
+        directory = DataDirectory.create(SystemDisk(), str(node.data), name="n1", ids=SystemIds())
+        directory.write_formed(
+            cluster_id=formation().cluster_id, record=encode_formation(formation())
+        )
+        shutil.rmtree(node.data / "journal")
+        del cluster.variables["SOS_ROOT_ACCESS_KEY"], cluster.variables["SOS_ROOT_SECRET_KEY"]
+        tracer = ("strace", "-f", "-qq", "--seccomp-bpf", "-o", os.devnull, "-e", "trace=%%stat")
+        fault = ("-P", str(node.data / "only-member"), "-e", "inject=%%stat:error=ENOMEM")
+
+        node.prefix = (*tracer, *fault)
+        cluster.start_node(node)
+
+        assert node.process is not None
+        assert node.process.wait(timeout=30) == EXIT_SHORT
+        assert "Traceback" not in node.log_path.read_text()
