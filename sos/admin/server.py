@@ -105,6 +105,9 @@ class AdminHandler(Protocol):
     def scrub_states(self) -> list[dict[str, Any]]:
         """How the scrub of each member goes; empty until the node belongs to a cluster."""
 
+    def taken_out(self) -> list[str]:
+        """Incarnations that are no members any more because a person said so."""
+
     async def change_members(self, document: object) -> dict[str, Any] | None:
         """Where a change of the members is; asking is what keeps it going. None until the node belongs to a cluster.
 
@@ -161,7 +164,8 @@ class AdminServer:
             body = await self._handler.scrape()
             return Response(status=200, body=body, content_type=_PROMETHEUS_TYPE)
         if path == "/scrub":
-            return _json(200, {"nodes": [*map(_without_objects, self._handler.scrub_states())]})
+            rows = [*map(_without_objects, self._handler.scrub_states())]
+            return _json(200, {"nodes": rows, "taken_out": self._handler.taken_out()})
         if path == CHALLENGE_PATH:
             return _json(200, {"challenge": self._challenges.new()})
         return _json(404, {"error": "no such route"})

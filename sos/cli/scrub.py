@@ -42,7 +42,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
     """
     console = Console(width=None if Console().is_terminal else 140, stderr=as_json)
     if not now:
-        rows = _rows(admin)
+        rows = _ask(admin)["nodes"]
         if not rows:
             fail(f"the node at {admin} does not belong to a cluster yet")
         _name_objects(rows, admin, data)
@@ -68,9 +68,8 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _rows(admin: Address) -> list[dict[str, Any]]:
-    rows: list[dict[str, Any]] = ask_document(admin, "GET", "/scrub", has="nodes")["nodes"]
-    return rows
+def _ask(admin: Address) -> dict[str, Any]:
+    return ask_document(admin, "GET", "/scrub", has="nodes")
 
 
 def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) -> None:
@@ -93,17 +92,19 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
     """Until every node ended its pass, or is silent for too long; the last row of each.
 
     Also of one that is no member by then: so it goes, for a while, with one whose catalog the pass found damaged.
+    Not of one that a person took out; an older release does not tell those.
     """
     started = heard = time.monotonic()
     last: dict[str, dict[str, Any]] = {}
     with LiveLine(console) as line:
         while True:
             try:
-                rows = _rows(admin)
+                told = _ask(admin)
             except AdminUnreachable:
                 if time.monotonic() - heard > _SILENT_S_MAX:
                     raise
-                rows = []
+                told = {"nodes": []}
+            rows = told["nodes"]
             if rows:
                 heard = time.monotonic()
             else:  # it starts again, and has to hear of the others anew
@@ -113,7 +114,8 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
             last |= {row["name"]: row for row in rows}
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:
-                return list(last.values())
+                taken_out = told.get("taken_out", ())
+                return [row for row in last.values() if row.get("node") not in taken_out]
             line.show("; ".join(_at(row) for row in waiting) or "asking")
             time.sleep(_ASK_S)
 

@@ -492,6 +492,14 @@ class Member:
         rows = self.scrubs.states([NodeId(one.node) for one in self.raft.members.members])
         return [{"name": row["node"].partition("@")[0], **row} for row in rows]
 
+    def taken_out(self) -> list[str]:
+        """Whom a person removed. The list in force drops a member before the catalog calls it removed."""
+        with self.store.view() as view:
+            marked = [one.node for one in view.removals() if one.leaving]
+            marked += [one.node for one in view.members() if one.leaving]
+        listed = self.raft.members.nodes
+        return [node for node in marked if node not in listed]
+
     def _running(self) -> MemberList:
         here = {self.node, *self.connected()}
         return MemberList(

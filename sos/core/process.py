@@ -469,6 +469,10 @@ class CoreProcess:
         """One row per member; none before the cluster is formed."""
         return [] if self._member is None else self._member.scrub_states()
 
+    def taken_out(self) -> list[str]:
+        """Whom a person removed; nobody before the cluster is formed."""
+        return [] if self._member is None else self._member.taken_out()
+
     def start_scrub(self) -> str | None:
         """Have every node that is connected read all its replicas; the request's id."""
         return None if self._member is None else self._member.scrubs.start_now()

@@ -57,6 +57,9 @@ class Core:
             for name in later[:1]
         ]
 
+    def taken_out(self) -> list[str]:
+        return []
+
     def scrub_states(self) -> list[dict[str, Any]]:
         return [{"name": "n1", "age_s": None, "damaged_blobs": 1, "damaged_objects": [_HOSTILE]}]
 

@@ -388,6 +388,24 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     assert problem.startswith("n2: not scrubbed")
 
 
+def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It ended with 1 for that. Another incarnation of the name excuses nobody."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
+    begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
+    after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
+    admin = _Admin("n1", [{"nodes": [done, *begun]}, after])
+    try:
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+    finally:
+        admin.close()
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
+
+
 def _body(**changes: object) -> dict[str, Any]:
     return {"ready": False, "cluster_id": "c", "leader": "n1@0", **changes}
 
