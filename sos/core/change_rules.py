@@ -23,7 +23,7 @@ from sos.core.admission import (
 )
 from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
 from sos.core.newcomers import Newcomer
-from sos.core.places import moved
+from sos.core.places import move_advice, moved
 from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
@@ -99,8 +99,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     name, node = member.name, NodeId(member.node)
     if member.address != address:
         return _refused(
-            f"{name} is a member with the address {member.address}: "
-            f"to change it, `sos member move {name} {address}`"
+            f"{name} is a member with the address {member.address}, not {address}: {move_advice(member, address)}"
         )
     if member.leaving:
         step = ProposeList(

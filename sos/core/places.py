@@ -51,11 +51,22 @@ def follow(situation: Situation) -> Step | None:
     return None
 
 
+def move_advice(member: Member, address: str) -> str:
+    """How a person gives ``member`` that address: one that is leaving cannot be moved."""
+    move = f"`sos member move {member.name} {address}`"
+    if not member.leaving:
+        return move
+    return (
+        "it is leaving, so let it go; if it is to stay, end the command that removes it, run "
+        f"`sos member add {member.name}={member.address}`, then {move}"
+    )
+
+
 def misplaced(situation: Situation) -> list[str]:
     """Members that are connected, for they dial the others, and that nobody finds where the list has them."""
     return [
         f"{member.name} runs at {says.address}, and the others look for it at {member.address}: "
-        f"`sos member move {member.name} {says.address}`, or start it with --listen {member.address}"
+        f"{move_advice(member, says.address)}, or start it with --listen {member.address}"
         for member in situation.members.members
         if (says := situation.relocated.get(NodeId(member.node))) is not None
         and says.address != member.address

@@ -848,6 +848,25 @@ def test_a_member_that_is_elsewhere_is_warned_of() -> None:
     )
 
 
+def test_the_advice_for_a_leaving_member_that_is_elsewhere_can_be_followed() -> None:
+    """It was `sos member move` alone, which is refused while the mark stands."""
+    says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    situation = _situation("n1", "n2", "n3", leaving="n3", relocated={_node("n3"): says})
+    (warning,) = misplaced(situation)
+    refusal = judge(replace(_add("n3"), address=says.address), situation).answer.reason
+    advice = "`sos member add n3=10.0.0.3:7000`, then `sos member move n3 10.0.9.3:7000`"
+    assert advice in warning
+    assert advice in refusal
+
+    changes = Changes(clock=_Clock())
+    for change in (_add("n3"), Change(action=Action.MOVE, name="n3", address=says.address)):
+        assert changes.ask(change, situation).state is ChangeState.WORKING
+        step = changes.next_step(situation)
+        assert isinstance(step, ProposeList)
+        situation = replace(situation, members=step.members)
+    assert misplaced(situation) == []
+
+
 def test_a_cluster_of_one_says_itself_where_it_is() -> None:
     """Others may have been told by `sos member move`, and know better; also while somebody waits for a change."""
     member = _member("n1")
