@@ -103,6 +103,7 @@ class Run:
         # Nothing else is ever deleted; another run may have found the same bucket empty.
         self._prefix = f"sos-prove/{secrets.token_hex(4)}/"
         self._is_bucket_ours = False  # to clean
+        self._is_bucket_there = not self._is_own_bucket  # for certain
         self._seconds = 0.0
         self.began = asyncio.Event()
         self.may_end = asyncio.Event()  # cleared: the asking goes on beyond its time
@@ -213,6 +214,7 @@ class Run:
             was_ours, self._is_bucket_ours = self._is_bucket_ours, True  # an answer may get lost
             made = await insist(partial(store.create_bucket, self.plan.credentials.region))
             if made.is_ok or "AlreadyOwnedByYou" in made.reason:
+                self._is_bucket_there = True
                 return
             self._is_bucket_ours = was_ours or made.fate is Fate.UNKNOWN
             reasons.append(f"{store.endpoint.name}: {_words(made.reason, made.text)}")
@@ -352,7 +354,10 @@ class Run:
         if is_clean is True:
             return
         what = "" if self._is_own_bucket else f"what is below {self._prefix} in "
-        self.notes.append(f"{what}bucket {self._bucket} could not be removed: please do it")
+        told = "could not be removed: please do it"
+        if not self._is_bucket_there:
+            told = "was asked for, and perhaps never made: remove it if it is there"
+        self.notes.append(f"{what}bucket {self._bucket} {told}")
 
     async def _clean_through_any(self) -> bool:
         for endpoint in self._endpoints or self.plan.endpoints:

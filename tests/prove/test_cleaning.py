@@ -102,6 +102,20 @@ def test_a_store_that_deletes_nothing() -> None:
     assert time.monotonic() - started < 30
 
 
+def test_a_bucket_that_was_perhaps_never_made() -> None:
+    """Whatever answers there, it may be no store: the note asked to remove a bucket that nobody had."""
+
+    async def answer(request: Request) -> Response:
+        return refusal(502, "BadGateway")
+
+    (note,) = _check(answer).notes
+
+    assert re.fullmatch(
+        "bucket sos-prove-[0-9a-f]{12} was asked for, and perhaps never made: remove it if it is there",
+        note,
+    )
+
+
 def test_what_is_left_in_a_bucket_of_somebody() -> None:
     """The note names no bucket to remove, but what is in it."""
     store = MemoryStore()
