@@ -250,6 +250,7 @@ async def _run(inheritance: Inheritance) -> None:
             die=_die,
         )
         gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
+        stack.callback(loop.create_task(gateway.files.keep_discarding()).cancel)
         if gateway.number == 0:
             open_jobs(gateway, stack)
         _open_app(app, gateway, settings, stack)

@@ -44,6 +44,7 @@ THREADS: Final = 8  # waits for the disk, not for a core: a few more than cores 
 BULK_THREADS: Final = 2  # one sync carries the files of others; more cost clients their p99
 _ID_BYTES: Final = 16
 _KEPT_FROM_REPAIRS: Final = 0.75  # of the reserve
+_DISCARD_S: Final = 60.0
 _COMPARISONS_MAX: Final = 16  # one that is forgotten costs another scan
 
 
@@ -400,6 +401,20 @@ class BlobFiles:
         self._unlink_if_there(path + ".lock")
         lock.close()
         return len(names)
+
+    async def keep_discarding(self) -> None:
+        """For ever, in every process: no other may touch its temporary files while it lives."""
+        while True:
+            await asyncio.sleep(_DISCARD_S)
+            with suppress(MemoryError, RuntimeError):  # no thread to be had now
+                await self.discard_again()
+
+    async def discard_again(self) -> None:
+        """One more attempt at each temporary file that could not be unlinked."""
+        spool = self._spool
+        for _ in range(len(spool.undiscarded)):
+            await self._slow.submit(spool.discard, spool.undiscarded[0])
+            spool.undiscarded.popleft()
 
     async def forget_begun(self) -> int:
         """Remove begun copies that nobody went on with since the last call; how many."""

@@ -81,8 +81,7 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
         for _, _, file in written:
             file.close()
         for _, path, _ in written[moved:]:
-            with suppress(OSError):  # else the next start finds it
-                disk.unlink(path)
+            spool.discard(path)
 
 
 def _tail(blob: SmallBlob) -> bytes:

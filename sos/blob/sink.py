@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self, runtime_checkable
@@ -69,6 +70,16 @@ class Spool:
     new_name: Callable[[], str]
     check_space: Callable[[BlobId | None], None]  # for a copy of that one; raises DiskFull
     begun: BegunCopies
+    undiscarded: deque[str] = field(default_factory=deque)
+
+    def discard(self, path: str) -> None:
+        """Unlink a temporary file, in any thread; one that stays is kept in ``undiscarded``."""
+        try:
+            self.disk.unlink(path)
+        except FileNotFoundError:
+            return
+        except OSError:
+            self.undiscarded.append(path)
 
 
 class BlobSink:
@@ -330,8 +341,7 @@ class BlobSink:
             if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
                 return
         if self._temporary:
-            with suppress(OSError):  # it is gone already, or the next start finds it
-                self._spool.disk.unlink(self._temporary)
+            self._spool.discard(self._temporary)
 
 
 def _begun_error(error: OSError, path: str) -> Exception:

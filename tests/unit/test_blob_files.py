@@ -769,10 +769,10 @@ def test_only_the_disk_speaks_against_a_copy(
     assert bed.run(bed.get(blob(1))) == body(3 * MIB)
 
 
-def test_a_half_written_blob_that_cannot_be_removed_is_left_to_the_next_start(
+def test_a_half_written_blob_that_cannot_be_removed_is_tried_again(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 40: the error of its removal took the place of the one that ended the write, as a traceback."""
+    """Fault 40: the error of its removal took the place of the one that ended the write; later the file stayed until the next start."""
 
     async def write() -> None:
         async with bed.files.create(blob(1)) as sink:
@@ -782,6 +782,12 @@ def test_a_half_written_blob_that_cannot_be_removed_is_left_to_the_next_start(
 
     with pytest.raises(Unavailable):
         bed.run(write())
+    bed.run(bed.files.discard_again())
+    assert len(bed.temporary()) == 1
+
+    monkeypatch.undo()
+    bed.run(bed.files.discard_again())
+    assert bed.temporary() == []
 
 
 def test_a_copy_that_found_no_descriptor_leaves_nothing(
