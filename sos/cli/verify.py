@@ -26,10 +26,12 @@ def verify(directory: Path, as_json: bool) -> None:
     One line for each finding; exit code 1 when something is damaged, 2 when it cannot be checked.
     """
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
+    found: list[Finding] = []
     try:
         with LiveLine(console) as line:
 
             def on_finding(finding: Finding) -> None:
+                found.append(finding)
                 if not as_json:
                     console.print(finding.line(), soft_wrap=True, markup=False, highlight=False)
 
@@ -38,6 +40,14 @@ def verify(directory: Path, as_json: bool) -> None:
 
             report = verify_directory(directory, on_progress=on_progress, on_finding=on_finding)
     except NotVerifiable as error:
+        if as_json and found:
+            so_far = {
+                "directory": str(directory),
+                "clean": None,
+                "findings": [finding.plain() for finding in found],
+                "error": str(error),
+            }
+            click.echo(json.dumps(so_far, indent=2))
         fail(str(error), EXIT_USAGE)
     damage = sum(finding.is_damage for finding in report.findings)
     if as_json:

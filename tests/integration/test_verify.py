@@ -361,6 +361,25 @@ def test_a_shortage_on_the_way_is_no_damage(
     assert "damage" not in done.stdout
 
 
+@needs("strace")
+def test_what_was_found_before_the_reader_was_killed_is_told(
+    stopped: Stopped, tmp_path: Path
+) -> None:
+    """Also with `--json`, which prints at the end."""
+    data = tmp_path / "n1"
+    shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
+    _flip(_blob(data, stopped), MIB)
+    tracer = ("strace", "-f", "-qq", "-o", os.devnull, "-P", str(data / "blobs" / "00"))
+    fault = ("-e", "trace=openat", "-e", "inject=openat:signal=SIGKILL")
+
+    done = _run(data, "--json", prefix=(*tracer, *fault))
+
+    told = json.loads(done.stdout)
+    assert (done.returncode, told["clean"]) == (2, None)
+    assert "SIGKILL" in told["error"]
+    assert [one["part"] for one in told["findings"] if one["is_damage"]] == ["blobs"]
+
+
 def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
     no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
     mode = closed.stat().st_mode
