@@ -6,9 +6,7 @@ import json
 from typing import Any
 
 import click
-from rich.console import Console
-from rich.markup import escape
-from rich.table import Table
+from rich.cells import cell_len, set_cell_size
 
 from sos.admin.client import ask_document, for_terminal
 from sos.cli.credentials import data_option, root_secret
@@ -33,15 +31,18 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    table = Table(box=None, pad_edge=False)
-    for column in ("access key", "name", "account", "kind", "state", "may"):
-        table.add_column(column)
-    for row in rows:
-        kind = "root" if row["root"] else "user"
-        state = "enabled" if row["enabled"] else "revoked"
-        names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-        table.add_row(*(escape(for_terminal(cell)) for cell in (*names, kind, state, _may(row))))
-    Console().print(table)
+    # Not a table of rich: that takes a millisecond a row, and cuts ids to the width of a window.
+    lines = [("access key", "name", "account", "kind", "state", "may"), *map(_cells, rows)]
+    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
+    for *cells, may in lines:
+        click.echo("  ".join([*map(set_cell_size, cells, widths), may]))
+
+
+def _cells(row: dict[str, Any]) -> tuple[str, ...]:
+    kind = "root" if row["root"] else "user"
+    state = "enabled" if row["enabled"] else "revoked"
+    names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
+    return tuple(map(for_terminal, (*names, kind, state, _may(row))))
 
 
 @key.command()

@@ -221,6 +221,16 @@ def test_a_list_has_all_its_pages() -> None:
     assert [row["access_key"] for row in json.loads(result.stdout)] == ["SOSNEW", "SOSOLD"]
 
 
+def test_a_key_is_one_line_however_narrow_the_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fitting cells into it took a millisecond a key, and cut what did not fit."""
+    monkeypatch.setenv("COLUMNS", "30")
+
+    head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
+
+    assert head == "access key  name  account  kind  state    may"
+    assert first.startswith("SOSNEW            root     user  enabled  read, write below x")
+
+
 @pytest.mark.parametrize("words", ["key list", "scrub"])
 def test_what_clients_wrote_does_not_steer_the_terminal(words: str) -> None:
     result = _command(Node().serve, words)
