@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sos.catalog.model import (
     ALWAYS,
+    CANONICAL_ID,
     SOURCE_ALWAYS,
     AccessKeyId,
     AccountId,
@@ -44,7 +45,6 @@ _BLOB_BYTES_MAX: Final = 1 << 46
 
 _NODE: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 _ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}")
-_ACCOUNT: Final = re.compile(r"[0-9a-f]{64}")
 
 # Stored in every object row: never reuse a number.
 ALGORITHM_NUMBERS: Final = {
@@ -140,7 +140,7 @@ def access_key_id(value: object) -> AccessKeyId:
 
 
 def account_id(value: object) -> AccountId:
-    if type(value) is not str or not _ACCOUNT.fullmatch(value):
+    if type(value) is not str or not CANONICAL_ID.fullmatch(value):
         raise refuse("account")
     return AccountId(value)
 

@@ -5,6 +5,7 @@ Whatever varies between nodes (time, ids, random) is decided before a command is
 
 from __future__ import annotations
 
+import re
 from enum import Enum
 from typing import Final, NamedTuple, NewType
 
@@ -17,7 +18,8 @@ AccessKeyId = NewType("AccessKeyId", str)
 # "name@incarnation", incarnation = 16 hex digits; Raft counts by this.
 NodeId = NewType("NodeId", str)
 UploadId = NewType("UploadId", bytes)  # 16 bytes: position number (8, big-endian) + 8 random
-AccountId = NewType("AccountId", str)  # canonical id, 64 hex digits; "": the root account
+AccountId = NewType("AccountId", str)  # canonical id; "": the root account
+CANONICAL_ID: Final = re.compile(r"[0-9a-f]{64}")
 VersionNumber = NewType("VersionNumber", int)  # ``Position.number`` of the write; 0 is "null"
 NULL_VERSION: Final = VersionNumber(0)
 # What a request without a signature is proposed by, and the account that it has: nobody can prove to be either.

@@ -8,7 +8,7 @@ import re
 from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
 from sos.catalog.answers import Rejection
 from sos.catalog.commands import CreateAccessKey, CreateAccount, RevokeAccessKey
-from sos.catalog.model import AccessKeyId, AccessKeyRecord, AccountId, account_number
+from sos.catalog.model import CANONICAL_ID, AccessKeyId, AccessKeyRecord, AccountId, account_number
 from sos.catalog.views import View
 from sos.clock import Clock, IdSource
 from sos.core.member import Member
@@ -17,7 +17,6 @@ from sos.errors import Unavailable
 _SECRET_BYTES = 30
 _PAGE_ROWS = 100  # Raft shares this loop: all of 6,000 keys at once cost an election
 _NUMBER = re.compile("[0-9]{12}")
-_CANONICAL_ID = re.compile("[0-9a-f]{64}")
 
 
 class AccessKeys:
@@ -105,7 +104,7 @@ class AccessKeys:
         if name == ROOT_ACCOUNT:
             return AccountId("")
         numbers = [name] if _NUMBER.fullmatch(name) else []
-        if _CANONICAL_ID.fullmatch(name):
+        if CANONICAL_ID.fullmatch(name):
             numbers.append(account_number(AccountId(name)))
         for number in (*numbers, account_number(self._id_of(name))):
             row = await self._numbered(number)

@@ -12,6 +12,7 @@ from enum import Enum
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from sos.catalog.model import CANONICAL_ID
 from sos.s3.errors import (
     AccessDenied,
     FeatureNotImplemented,
@@ -224,12 +225,12 @@ def _checked_group(uri: str) -> str:
 
 def _checked_id(canonical_id: str) -> str:
     """An id by its form; whether there is such an account, the catalog knows."""
-    if not _CANONICAL_ID.fullmatch(canonical_id):
+    if not (CANONICAL_ID.fullmatch(canonical_id) or _SHORT_ID.fullmatch(canonical_id)):
         raise unknown_grantee(canonical_id)
     return canonical_id
 
 
-_CANONICAL_ID: Final = re.compile(r"[0-9a-f]{64}|[0-9a-f]{32}")  # the short one is nobody's
+_SHORT_ID: Final = re.compile(r"[0-9a-f]{32}")  # as nobody's
 
 
 def unknown_grantee(canonical_id: str) -> InvalidArgument:

@@ -15,6 +15,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+from sos.catalog.model import CANONICAL_ID
 from sos.s3.actions import ACTIONS, OBJECT
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 from sos.s3.policy_conditions import (
@@ -33,7 +34,6 @@ ARN_PREFIX: Final = "arn:aws:s3:::"
 _VERSIONS: Final = ("2012-10-17", "2008-10-17")
 _WITH_VARIABLES: Final = "2012-10-17"
 _ACCOUNT: Final = re.compile(r"(?:arn:aws:iam::)?(\d{12})(?::root)?", re.ASCII)
-_CANONICAL: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 _STATEMENT_FIELDS: Final = frozenset(
     {
         *("Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction"),
@@ -240,7 +240,7 @@ def _parse_principal(value: object) -> frozenset[str] | None:
         for text in _texts(given, "principal"):
             if kind == "AWS" and text == "*":
                 return None
-            form = _ACCOUNT if kind == "AWS" else _CANONICAL
+            form = _ACCOUNT if kind == "AWS" else CANONICAL_ID
             found = form.fullmatch(text)
             if found is None:
                 raise MalformedPolicy(message="Invalid principal in policy")
