@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.answers import Rejection
 from sos.catalog.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
-from sos.catalog.model import AccountId, account_number
+from sos.catalog.model import CANONICAL_ID, AccountId, account_number
 
 if TYPE_CHECKING:
+    from collections.abc import Set
+
     from sos.catalog.answers import KeyPage, Result, VersionPage, VersionPosition
     from sos.catalog.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
     from sos.catalog.views import View
@@ -103,15 +105,17 @@ class BucketService:
 
         return await self._access.read(query)
 
-    async def find_accounts(self, access_key: AccessKeyId) -> frozenset[str] | Rejection:
-        """Canonical ids and numbers of all accounts, the root one too."""
+    async def find_accounts(
+        self, access_key: AccessKeyId, names: Set[str]
+    ) -> frozenset[str] | Rejection:
+        """Those of ``names`` that are the canonical id or the number of an account, the root one too."""
 
         def query(view: View) -> frozenset[str] | Rejection:
             if not self._access.lookups.may_ask(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
             root = AccountId(view.formation().owner_id)
-            ids = [root, *(record.account for record in view.accounts())]
-            return frozenset(ids) | {account_number(each) for each in ids}
+            of_root = (root, account_number(root))
+            return frozenset(name for name in names if name in of_root or _is_account(view, name))
 
         return await self._access.read(query)
 
@@ -186,3 +190,10 @@ class BucketService:
             )
 
         return await self._access.read(query)
+
+
+def _is_account(view: View, name: str) -> bool:
+    """``name``: a canonical id or a number."""
+    number = account_number(AccountId(name)) if CANONICAL_ID.fullmatch(name) else name
+    record = view.account(number)
+    return record is not None and name in (record.account, number)

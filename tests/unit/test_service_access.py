@@ -12,6 +12,8 @@ from typing import Any, cast
 import pytest
 
 from sos.catalog.answers import KeyPage
+from sos.catalog.commands import CreateAccount
+from sos.catalog.model import AccountId, account_number
 from sos.catalog.store import CatalogStore
 from sos.catalog.views import View
 from sos.clock import ManualClock
@@ -214,4 +216,18 @@ def test_a_page_is_of_one_moment(tmp_path: Path) -> None:
     assert isinstance(page, KeyPage)
     first, second = page.objects
     assert first.etag == second.etag
+    store.close()
+
+
+def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
+    """Only those that were asked for; an id that begins as that of an account has its number, and is nobody's."""
+    team, other, root = AccountId("0a" * 32), AccountId("0b" * 32), AccountId(formation().owner_id)
+    store = CatalogStore.create(tmp_path / "catalog", formation())
+    made = [CreateAccount(account=one, name=one[:2], created_ms=1) for one in (team, other)]
+    store.apply([Log().entry(*made)])
+    buckets = BucketService(CatalogAccess(DirectLink(store), StoreViews(store)), ManualClock())
+    known = {team, account_number(team), root, account_number(root)}
+    unknown = {team[:-1] + "b", root[:16] + "e" * 48, team[:32], "0" * 12}
+
+    assert asyncio.run(buckets.find_accounts(ROOT, known | unknown)) == frozenset(known)
     store.close()

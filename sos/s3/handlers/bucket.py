@@ -114,7 +114,7 @@ class BucketHandlers:
         named = accounts_in(acl)
         if not named:
             return acl
-        known = await self._buckets.find_accounts(exchange.access_key)
+        known = await self._buckets.find_accounts(exchange.access_key, named)
         if isinstance(known, Rejection):
             raise rejected(known, exchange)
         for canonical_id in sorted(named - known):

@@ -226,7 +226,7 @@ class SettingHandlers:
     async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
         """Accounts are never removed, so one that is there stays. Raises: MalformedPolicy."""
         names = parse_bucket_policy(policy, bucket).principals
-        known = await self._buckets.find_accounts(exchange.access_key)
+        known = await self._buckets.find_accounts(exchange.access_key, names)
         if isinstance(known, Rejection):
             raise rejected(known, exchange, bucket)
         if names - known:
