@@ -252,6 +252,7 @@ class Member:
         self._is_tick_due = False
         self._later_tick_at_s = 0.0
         self._later_tick: asyncio.TimerHandle | None = None
+        self._removal_retry: asyncio.TimerHandle | None = None
         self._is_closed = False
         self._is_removed = self._is_ending = False
         self.removed_why: str | None = None
@@ -590,7 +591,11 @@ class Member:
             removal.result()
         except OSError as error:
             log.warning("core.catalog.old_stays", why=str(error))
-            self._loop.call_later(_OLD_GENERATION_S, self._remove_old_generations)
+            if self._removal_retry is not None:
+                self._removal_retry.cancel()  # one attempt removes them all
+            self._removal_retry = self._loop.call_later(
+                _OLD_GENERATION_S, self._remove_old_generations
+            )
 
     # --- pictures ---------------------------------------------------------------------------------
     def push_state(self) -> None:
