@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from sos.catalog.environment import LmdbError
@@ -249,12 +250,7 @@ class CatalogAccess:
         restored: tuple[bytes, ...] = ()
         while True:
             try:
-                with self._view_after(barrier) as view:
-                    hit("read.in_view")
-                    SERVED_INDEX.set(view.applied_index)
-                    if admission is not None:
-                        admission.judge(view, self.lookups)
-                    return query(view)
+                return self._read_after(barrier, admission, query)
             except ViewBehind as error:
                 if waited_s >= READ_BARRIER_S_MAX:
                     raise Unavailable("the catalog view is behind the barrier") from error
@@ -264,6 +260,17 @@ class CatalogAccess:
                 restored += (row_key,)
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
+
+    def _read_after(
+        self, barrier: Barrier, admission: Admission | None, query: Callable[[View], T]
+    ) -> T:
+        """Apart from ``read``, so that no name of the view outlives it."""
+        with self._view_after(barrier) as view:
+            hit("read.in_view")
+            SERVED_INDEX.set(view.applied_index)
+            if admission is not None:
+                admission.judge(view, self.lookups)
+            return query(view)
 
     async def _watched(self, kind: str, answer: Awaitable[T]) -> T:
         """``answer`` of the cluster, for which a client waits."""
@@ -287,6 +294,8 @@ class CatalogAccess:
 
     async def _restore(self, error: Corruption, tried: Container[bytes]) -> bytes | None:
         """The key of a rotten small body that the core was given back; None: ``error`` stands. Raises: Unavailable."""
+        # They refer to the view, which so would keep its reader slot while another member is asked.
+        clear_frames(error.__traceback__)
         bad = bad_small_body(error)
         if bad is None or bad.row_key in tried or self._find_original is None:
             return None

@@ -13,6 +13,7 @@ import pytest
 
 from sos.catalog.answers import KeyPage
 from sos.catalog.commands import CreateAccount
+from sos.catalog.environment import READERS_MAX
 from sos.catalog.model import AccountId, account_number
 from sos.catalog.store import CatalogStore
 from sos.catalog.views import View
@@ -22,7 +23,16 @@ from sos.link.protocol import Barrier
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
 from tests.integration.s3_single import DirectLink, StoreViews
-from tests.unit.catalog_samples import ROOT, Log, create_bucket, formation, put
+from tests.unit.catalog_samples import (
+    ROOT,
+    Log,
+    blob_id,
+    create_bucket,
+    formation,
+    inline_body,
+    put,
+    run,
+)
 
 
 class CountingView:
@@ -188,6 +198,34 @@ def test_damage_that_reads_may_miss_waits_for_nobody(monkeypatch: pytest.MonkeyP
         never.cancel()
 
     asyncio.run(scenario())
+
+
+class RestoringLink(DirectLink):
+    """Puts a row back, as the core does."""
+
+    def restore_row(self, row_key: bytes, original: bytes) -> None:
+        self._store.restore_row(row_key, original)
+
+
+def test_reads_that_wait_for_a_rotten_body_hold_no_reader_slot(tmp_path: Path) -> None:
+    """Scenario 47: with a slow member, the GETs of one object took all slots, and the node served nobody."""
+    store, body = CatalogStore.create(tmp_path / "catalog", formation()), b"sound" * 20
+    run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
+    with store.file.open("r+b") as file:
+        file.seek(store.file.read_bytes().index(body))
+        file.write(b"round")
+
+    def find_original(bad: BadRow) -> Awaitable[bytes]:
+        return asyncio.sleep(0, bad.value.replace(b"round", b"sound"))
+
+    async def scenario() -> list[bytes | None]:
+        access = CatalogAccess(RestoringLink(store), StoreViews(store), find_original=find_original)
+        ways = [access.read, access.look] * (READERS_MAX + 1)
+        return await asyncio.gather(
+            *(way(lambda view: view.inline_body(blob_id(1))) for way in ways)
+        )
+
+    assert set(asyncio.run(scenario())) == {body}
 
 
 class BusyLink(DirectLink):
