@@ -382,6 +382,14 @@ def decode_inline(row_key: bytes, value: bytes) -> tuple[int, bytes]:
     return reference_count, data + row_key[INLINE_KEY_BYTES:]
 
 
+def is_inline_row(value: bytes) -> bool:
+    """Whether a value begins as that of an inline body does. Not checked."""
+    return value.startswith(_INLINE_START, CHECKSUM_BYTES)
+
+
+_INLINE_START: Final = encode_inline(0, b"")[:3]  # number of fields, tag, version
+
+
 def encode_owed(size_bytes: int) -> bytes:
     return pack((37, 1, size_bytes))
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from sos.catalog.environment import Cursor, Transaction
-from sos.catalog.keys import describe
-from sos.catalog.records import unseal
+from sos.catalog.keys import INLINE, describe
+from sos.catalog.records import is_inline_row, unseal
 from sos.errors import Corruption
 
 
@@ -29,7 +29,7 @@ def check_absent(transaction: Transaction, row_key: bytes) -> None:
     is_found = cursor.set_range(row_key)
     if is_found:
         behind = cursor.key()
-        unseal(behind, cursor.value())
+        _check_neighbour(behind, cursor.value(), row_key)
         if behind <= row_key:
             raise _misplaced(behind)
     _check_before(cursor, row_key, is_found=is_found)
@@ -40,10 +40,20 @@ def _check_before(cursor: Cursor, row_key: bytes, *, is_found: bool) -> bool:
     if not (cursor.prev() if is_found else cursor.last()):
         return False
     before = cursor.key()
-    unseal(before, cursor.value())
+    _check_neighbour(before, cursor.value(), row_key)
     if before >= row_key:
         raise _misplaced(before)
     return True
+
+
+def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
+    """The row cannot have misled the search for ``sought``. Raises: Corruption.
+
+    A small body that stands in its own table misleads no search in another, whatever else of it has rotted: that is left to those who can put it back.
+    """
+    is_small_body = row_key.startswith(INLINE) and is_inline_row(value)
+    if not is_small_body or sought.startswith(INLINE):
+        unseal(row_key, value)
 
 
 def rows_of(transaction: Transaction, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -54,7 +64,7 @@ def rows_of(transaction: Transaction, table: bytes, start: bytes) -> Iterator[tu
         return
     for row_key, value in cursor.iternext(keys=True, values=True):
         if not row_key.startswith(table):
-            unseal(row_key, value)  # a damaged key must not end the walk
+            _check_neighbour(row_key, value, start)  # a damaged key must not end the walk
             return
         yield row_key, value
 

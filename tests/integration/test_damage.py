@@ -305,8 +305,7 @@ def test_rotten_small_bodies_are_put_back_and_nobody_stops(
 ) -> None:
     """A scrub that met one flipped bit on each of two members ended the cluster. Each body has one sound copy here."""
     bodies = {f"rots-{number}": content(f"rots-{number}", 9 * KIB) for number in range(3)}
-    # The node's own rounds check the rows at both ends of this table (decision 94).
-    for key, body in {"first": b"sound", **bodies, "last": b"sound"}.items():
+    for key, body in bodies.items():
         put_ok(cluster.nodes[0], key, body)
     check_all(cluster, bodies)
     processes = [node.children() for node in cluster.nodes]

@@ -834,6 +834,37 @@ def test_a_row_that_may_not_be_the_original_is_not_put_back(
     assert stop.value.exit_code == EXIT_DAMAGE
 
 
+def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
+    """Gateways ask for what is owed or forgotten every second: rot in the newest body ended their node at once."""
+    store, log = CatalogStore.create(path, formation()), Log()
+    body = bytes(range(256)) * 12
+    run(store, log, create_bucket(), put("key", inline_body(1, body)))
+    _overwrite(store, body, slice(900, 901))
+
+    assert isinstance(run(store, log, put("last"))[0], Stored)
+
+    with store.view() as view:
+        assert (view.blobs(), view.owed(NODES[0]), view.forgotten()) == ([], [], [])
+        assert view.holders(blob_id(2)) == ()
+        for search in (lambda: view.blob(blob_id(2)), view.scan_digest):
+            with pytest.raises(Corruption):
+                search()
+
+
+def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path) -> None:
+    """One bit lies between the two tables; who hears that a blob has no row unlinks its file."""
+    store = CatalogStore.create(path, formation())
+    run(store, Log(), create_bucket(), put("key", blob_body(1)))
+    with store.file.open("r+b") as file:
+        file.seek(store.file.read_bytes().index(keys.blob_key(blob_id(1))))
+        file.write(keys.INLINE)
+
+    with store.view() as view:
+        for search in (view.blobs, lambda: view.has_blob_file(blob_id(1))):
+            with pytest.raises(Corruption):
+                search()
+
+
 def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:
     """P18: A killed reader pins old pages until its slot is cleared (faults.md 7, M54)."""
     store = CatalogStore.create(path, formation())
