@@ -13,6 +13,7 @@ from sos.catalog.records import CHECKSUM_BYTES, bad_row, is_sealed
 from sos.errors import BadRow, Corruption
 
 # More is rather a page that two rows share, or a write that went astray: LMDB must not free such pages.
+# Zeros alone are lost sectors: a page in use begins with its number.
 _ROTTEN_BYTES_MAX: Final = 512
 
 
@@ -30,7 +31,8 @@ def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
         return False
     if offered[:CHECKSUM_BYTES] != rotten[:CHECKSUM_BYTES]:
         return offered[CHECKSUM_BYTES:] == rotten[CHECKSUM_BYTES:]
-    return sum(map(int.__ne__, offered, rotten)) <= _ROTTEN_BYTES_MAX
+    wrong = [byte for byte, sound in zip(rotten, offered, strict=True) if byte != sound]
+    return len(wrong) <= _ROTTEN_BYTES_MAX or not any(wrong)
 
 
 def restore(transaction: Transaction, row_key: bytes, offered: bytes) -> bool:

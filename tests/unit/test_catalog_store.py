@@ -786,6 +786,10 @@ def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
     rotten = bytearray(value)
     for span in spans:
         rotten[span] = bytes(byte ^ 0xFF for byte in value[span])
+    _write_over(store, value, bytes(rotten))
+
+
+def _write_over(store: CatalogStore, value: bytes, rotten: bytes) -> None:
     at = store.file.read_bytes().index(value)
     with store.file.open("r+b") as file:
         file.seek(at)
@@ -808,6 +812,16 @@ def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
     assert not store.restore_row(keys.inline_key(blob_id(2)), value)
     with store.view() as view:
         assert (view.digests(), view.scan_digest()) == (digests, digests.record_sum)
+
+
+def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> None:
+    store, row_key, value = _with_small_body(path)
+    _write_over(store, value, value[:496].ljust(len(value), b"\0"))
+
+    assert store.restore_row(row_key, value)
+
+    with store.view() as view:
+        assert view.scan_digest() == view.digests().record_sum
 
 
 @pytest.mark.parametrize(
