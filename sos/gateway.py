@@ -347,6 +347,7 @@ async def open_gateway(
         clock=edges.clock,
         courtesy=courtesy,
         siblings=siblings,
+        restore_bodies=access.restore_bodies,
         on_fatal=edges.die,
     )
     snapshots.serve(peer_server)

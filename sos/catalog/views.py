@@ -54,7 +54,7 @@ from sos.catalog.records import SUM_MODULUS, State, record_hash, unseal
 from sos.catalog.seeking import check_absent, check_row, rows_of, seek
 from sos.catalog.upload_pages import list_uploads
 from sos.catalog.version_pages import list_versions
-from sos.errors import Corruption
+from sos.errors import BadRow, Corruption
 from sos.levels import FIRST
 from sos.limits import PARTS_MAX
 from sos.packing import PackingError
@@ -588,6 +588,16 @@ class View(RowReader):
             if number == limit:
                 return row_key, size_bytes
         return None, size_bytes
+
+    def rotten_bodies(self, after: bytes, limit: int) -> tuple[bytes | None, list[BadRow]]:
+        """As ``check_rows``, of the inline bodies alone, and it raises for none: the last key, and those that fail their checksum."""
+        cursor = self._transaction.cursor()
+        if not cursor.set_range(max(after + b"\x00", keys.INLINE)):
+            return None, []
+        rows = islice(cursor.iternext(keys=True, values=True), limit)
+        page = [row for row in rows if row[0].startswith(keys.INLINE) and row[0] > after]
+        rotten = [records.bad_row(*row) for row in page if not records.is_sealed(*row)]
+        return (page[-1][0] if page else None), rotten
 
     def scan_digest(self) -> int:
         """The record sum as the rows really give it: reads and checks every row. For ``verify`` and tests at rest."""

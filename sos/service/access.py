@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
@@ -37,6 +38,7 @@ _BEHIND_RETRY_S: Final = 0.002
 _LAST_ANSWER_S: Final = 0.5  # a small body leaves in less
 _LAST_ANSWER_LOOKS_MAX: Final = 10  # a busy node is never quiet; another member has 4 s to answer
 _GUARDED_MAX: Final = 4096
+_BODIES: Final = 100  # read without an await
 
 
 # The log index that the running request was answered at; tests of consistency ask for it (faults.md).
@@ -291,6 +293,15 @@ class CatalogAccess:
             # The reads that the barrier released run in this turn of the loop, before what is scheduled now.
             asyncio.get_running_loop().call_soon(shared.end)
         return shared
+
+    async def restore_bodies(self) -> None:
+        """Put back each rotten small body that can be; the others end no node here. Raises: Unavailable."""
+        after: bytes | None = b""
+        while after is not None:
+            after, rotten = self.peek(partial(View.rotten_bodies, after=after, limit=_BODIES))
+            for bad in rotten:
+                await self._restore(bad, ())
+            await asyncio.sleep(0)  # requests go first
 
     async def _restore(self, error: Corruption, tried: Container[bytes]) -> bytes | None:
         """The key of a rotten small body that the core was given back; None: ``error`` stands. Raises: Unavailable."""

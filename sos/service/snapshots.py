@@ -77,12 +77,15 @@ class SnapshotServer:
         clock: Clock,
         courtesy: Courtesy,
         siblings: Siblings,
+        restore_bodies: Callable[[], Awaitable[None]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.disk_sizes``).
 
-        ``on_fatal``: ends the process after an I/O error.
+        ``restore_bodies``: as that of ``CatalogAccess``. ``on_fatal``: ends the process after an I/O error.
         """
+        self._restore_bodies = restore_bodies
+        self._served: set[NodeId] = set()
         self._on_fatal = on_fatal
         self._floor_bytes = floor_bytes
         self._directory = directory / SERVED
@@ -145,6 +148,9 @@ class SnapshotServer:
     async def _make(self, path: Path, member: NodeId) -> None:
         """Raises: Unavailable."""
         self._make_room(member)
+        if member in self._served:  # perhaps it found the last copy damaged
+            self._served.remove(member)
+            await self._restore_bodies()
         self._reader.refresh()
         log.info("snapshot.copy.started", member=member)
         part = path.with_name(path.name + _PART)
@@ -156,6 +162,7 @@ class SnapshotServer:
             hit("snapshot.before_rename")
             part.rename(path)
             hit("snapshot.after_rename")
+            self._served.add(member)
         except (LmdbError, OSError) as error:  # no room; or a newer fetch of this member removed it
             _stop_for_disk(error, part, self._on_fatal)
             _unlink(part)

@@ -26,6 +26,7 @@ from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import PATHS, Run, _read, _target
 from tests.faults.simdisk import SimDisk
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
+from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
@@ -349,6 +350,35 @@ def test_a_damaged_catalog_makes_a_new_member(
     _CATALOG_DAMAGES[damage](file)
 
     _check_comes_back_empty(run)
+
+
+def _rot_body(machine: Machine, body: bytes) -> None:
+    assert machine.store is not None
+    at = machine.store.file.read_bytes().index(body[:64]) + 1000
+    with machine.store.file.open("r+b") as file:
+        file.seek(at)
+        file.write(bytes([body[1000] ^ 1]))
+
+
+def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other() -> None:
+    """It refused copy after copy, until somebody read those objects, or asked for a scrub."""
+    run = Run(PATHS["install"])
+    counts = run.cluster.world.counts
+    with listening(run.cluster), closing(run.cluster):
+        run.begin()
+        others = [one for one in run.cluster.machines.values() if one is not run.machine]
+        for machine in others:
+            run.put(machine.name, 5_000)
+        PATHS["install"].prepare(run)
+        for number, machine in enumerate(others, 1):
+            _rot_body(machine, body_of(number, 5_000))
+
+        run.cluster.keep_up(lambda: 0.2)
+        run.until(run.cluster.is_whole)
+
+        assert counts["core.snapshot.installed install"]
+        assert not counts[f"exit_{EXIT_DAMAGE}"]
+        run.check_everywhere()
 
 
 def _put_back_catalog(run: Run, writes: int) -> None:

@@ -101,6 +101,7 @@ class Served:
             clock=self.clock,
             courtesy=Courtesy(self.clock),
             siblings=siblings or Siblings(),
+            restore_bodies=lambda: asyncio.sleep(0),
             on_fatal=_die,
         )
         self.directory = directory / "outgoing"
