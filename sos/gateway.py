@@ -230,7 +230,12 @@ async def _run(inheritance: Inheritance) -> None:
             tls = await _unless_stopped(certificate.context(), stop)
             if tls is None:
                 return
-        server = HttpServer(app, is_memory_short=memory.is_short, on_refused=app.count_refused)
+        server = HttpServer(
+            app,
+            is_memory_short=memory.is_short,
+            on_refused=app.count_refused,
+            tls_bytes_max=sizes.uploads,
+        )
         await server.listen(inheritance.sockets["s3"], tls)
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)

@@ -26,7 +26,8 @@ LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
 _RESTING_S: Final = 2.0  # a connection that is in use asks again sooner
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
 _PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
-_TLS_AHEAD_BYTES: Final = 64 * KIB  # TLS reads on behind a pause until it has this, or a look more
+_TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
+_TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads on behind a pause until it has this, or a look more
 _BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # RFC 9112, 2.2: ignored before a request
 _TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
 
@@ -50,6 +51,7 @@ class Connection(asyncio.Protocol):
         "_draining",
         "_eof",
         "_head_started",
+        "_is_body_wanted",
         "_lingering",
         "_lost",
         "_must_close",
@@ -83,6 +85,7 @@ class Connection(asyncio.Protocol):
         self._scanned = 0  # of _pending, known to hold no end of a head
         self._head_started = False
         self._body: RequestBody | None = None
+        self._is_body_wanted = False  # somebody has begun to read it
         self._waiter: asyncio.Future[None] | None = None  # waits for a head
         self._writable: asyncio.Future[None] | None = None  # set while the client reads too slowly
         self._stalled_bytes = 0
@@ -138,6 +141,9 @@ class Connection(asyncio.Protocol):
                 or is_no_head(self._pending)
             ):
                 self._wake()
+                # With TLS all that is read costs thrice, and the request may yet be refused.
+                if len(self._pending) >= _TLS_RECORD_BYTES and not self._can_half_close:
+                    self._pause_reading()
         # Also right behind a head: the loop reads up to 8 MiB of one socket before the request has its turn.
         if len(self._pending) > _PENDING_BYTES_MAX:
             self._pause_reading()
@@ -242,10 +248,15 @@ class Connection(asyncio.Protocol):
 
     def body_consumed(self) -> None:
         """Called by the body when it may have room for more."""
+        self._is_body_wanted = True
         if self._paused_reading and self._body is not None and self._body.has_room:
             self._resume_reading()
 
     # --- what the server uses -----------------------------------------------------------------
+    def wants_body(self) -> bool:
+        """Whether what comes next is a body that its request is reading."""
+        return self._is_body_wanted and self.is_reading_body
+
     def on_deadline(self, now: float) -> None:
         """The deadline passed: the client is too slow at whatever it is doing."""
         transport = self._transport
@@ -308,7 +319,7 @@ class Connection(asyncio.Protocol):
                 if head is None:
                     break
                 body = RequestBody(head, self, self.loop.time())
-                self._body = body
+                self._body, self._is_body_wanted = body, False
                 if not head.keep_alive:
                     self._must_close = True
                 if body.complete:

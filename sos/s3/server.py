@@ -8,10 +8,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from sos.crowds import descriptors_max, places
-from sos.limits import DRAIN_S_MAX, HEADERS_S_MAX, LISTEN_BACKLOG
+from sos.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.listening import Listener
 from sos.s3.connection import LINGER_S_MAX, Connection
 from sos.s3.errors import SlowDown
+from sos.s3.tls_reads import accept_tls
 from sos.s3.wire import render_head
 from sos.s3.xml import DECLARATION, element
 from sos.telemetry import log
@@ -29,6 +30,7 @@ _SWEPT_PAUSE_S: Final = 0.02
 # Of the descriptors one in two: the others are for blobs and links to nodes.
 _CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
+_TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
@@ -76,6 +78,9 @@ class _Refusal(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._others.discard(self)
 
+    def wants_body(self) -> bool:
+        return False
+
 
 def _crowded() -> bytes:
     error = SlowDown(message="Too many connections are open. Please try again later.")
@@ -99,7 +104,10 @@ class HttpServer:
         *,
         is_memory_short: Callable[[], bool] = lambda: False,
         on_refused: Callable[[], None] = lambda: None,
+        tls_bytes_max: int = GIB,
     ) -> None:
+        """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment."""
+        self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
@@ -168,22 +176,20 @@ class HttpServer:
             return
         self._handshakes[kind] += 1
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: protocol, sock, ssl=tls, ssl_handshake_timeout=HEADERS_S_MAX
-            )
+            await accept_tls(sock, tls, protocol, protocol.wants_body)
         except OSError:  # also of TLS, and its deadline
             sock.close()
         finally:
             self._handshakes[kind] -= 1
 
-    def _make_connection(self) -> asyncio.Protocol:
+    def _make_connection(self) -> _Client | _Refusal:
         """After an error in here uvloop would accept nobody ever again."""
         try:
             return self._admit()
         except (MemoryError, OSError):
             return _Refusal(self._refused)
 
-    def _admit(self) -> asyncio.Protocol:
+    def _admit(self) -> _Client | _Refusal:
         count = len(self._connections) + self._handshakes[_Client]
         loop = asyncio.get_running_loop()
         now = loop.time()
@@ -198,7 +204,9 @@ class HttpServer:
 
     def _are_too_costly(self, connections: int) -> bool:
         # Asked also of few: the question collects garbage, if need be.
-        return self._is_memory_short() and connections >= _CLIENTS_MIN
+        if self._is_memory_short() and connections >= _CLIENTS_MIN:
+            return True
+        return bool(self._tls_ports) and connections >= self._tls_clients_max
 
     def _remember(self, connection: Connection) -> None:
         self._connections.add(connection)

@@ -222,3 +222,32 @@ def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> 
         assert statuses() == expected
         until(lambda: statuses() == expected, "who went away has no place any more", 20.0)
         until(lambda: set(statuses(200 * KIB)) == {b"100"}, "small ones count for less", 20.0)
+
+
+def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_refused(
+    tmp_path: Path,
+) -> None:
+    """Scenario 45: each took a megabyte before the first had its turn, and 400 had the gateway killed."""
+    flags, trust = _tls(tmp_path)
+    upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n" + bytes(MIB)
+    with ExitStack() as stack:
+        cluster = stack.enter_context(
+            Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
+        )
+        cluster.start()
+        (node,) = cluster.nodes
+        clients = [
+            stack.enter_context(trust.wrap_socket(_connect(node), server_hostname=node.host))
+            for _ in range(100)
+        ]
+        before = _peak_bytes(node)
+        with cluster.paused(node):
+            for client in clients:
+                client.setblocking(False)
+                with suppress(ssl.SSLWantWriteError):
+                    client.send(upload)
+        for client in clients:
+            client.settimeout(30)
+            assert client.recv(100).startswith((b"HTTP/1.1 40", b"HTTP/1.1 503"))
+
+        assert _peak_bytes(node) - before < 100 * 128 * KIB

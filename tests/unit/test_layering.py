@@ -84,7 +84,7 @@ DOORS: dict[str, frozenset[str]] = {
     "cryptography": frozenset({"sos.cipher"}),
     "lxml": frozenset({"sos.s3.xml"}),
     "prometheus_client": frozenset({"sos.telemetry"}),
-    "uvloop": frozenset({"sos.core.__main__", "sos.gateway"}),
+    "uvloop": frozenset({"sos.core.__main__", "sos.gateway", "sos.s3.tls_reads"}),
 }
 IMPURE = frozenset(
     {

@@ -6,7 +6,9 @@ import asyncio
 import errno
 import gzip
 import socket
+import ssl
 from concurrent.futures import Executor
+from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 from unittest.mock import create_autospec
@@ -15,7 +17,7 @@ import pytest
 import uvloop
 
 from sos.catalog.model import ChecksumAlgorithm
-from sos.limits import HEADERS_S_MAX, MIB
+from sos.limits import HEADERS_S_MAX, KIB, MIB
 from sos.s3.body import Upload
 from sos.s3.checksums import DigestPlan
 from sos.s3.connection import Connection
@@ -26,6 +28,8 @@ from sos.s3.request_body import BodyIdle, RequestBody
 from sos.s3.server import HttpServer
 from sos.s3.sigv4 import Payload, PayloadMode
 from sos.s3.wire import WireError, WireHead
+from sos.tls import tls_context
+from tests.compat.tls import make_certificate
 
 
 class Handler:
@@ -164,6 +168,29 @@ def test_connections_that_rest_give_way_while_memory_is_short(
         await server.close()
 
     asyncio.run(scenario())
+
+
+def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_path: Path) -> None:
+    """Scenario 45: 1,500 that had cost little each began an upload in one moment, and had the gateway killed."""
+    certificate, key = map(str, make_certificate(tmp_path))
+    trust = ssl.create_default_context(cafile=certificate)
+
+    async def scenario() -> None:
+        server = HttpServer(Handler(), tls_bytes_max=2 * 128 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls_context(certificate, key))
+        clients = []
+        for _ in range(3):
+            clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=trust))
+            clients[-1][1].write(b"PUT /")
+
+        assert await asyncio.wait_for(clients[-1][0].read(12), 10) == b"HTTP/1.1 503"
+        assert len(server.connections()) == 2
+        for _, writer in clients:
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
 
 
 def test_the_watch_over_deadlines_outlives_an_error() -> None:

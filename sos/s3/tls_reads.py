@@ -1,0 +1,73 @@
+"""TLS that takes little from its socket until somebody wants a body (docs/decisions/0110).
+
+The loop's own reads 256 KiB at a look, into buffers that never shrink, and looks at every socket before any request has
+its turn: each of a crowd of uploads held a megabyte before the first could be refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from uvloop.loop import SSLProtocol  # type: ignore[attr-defined]
+
+from sos.limits import HEADERS_S_MAX, KIB
+
+if TYPE_CHECKING:
+    import socket
+    import ssl
+    from collections.abc import Callable
+
+_SIP_BYTES: Final = 8 * KIB  # most heads, and small bodies with them
+
+
+async def accept_tls(
+    sock: socket.socket,
+    context: ssl.SSLContext,
+    protocol: asyncio.Protocol,
+    wants_much: Callable[[], bool],
+) -> None:
+    """As ``connect_accepted_socket`` with ``ssl``: until the handshake is over. Raises: OSError, also of TLS and its deadline."""
+    loop = asyncio.get_running_loop()
+    shaken = loop.create_future()
+    tls = SSLProtocol(
+        loop, protocol, context, shaken, server_side=True, ssl_handshake_timeout=HEADERS_S_MAX
+    )
+    transport, _ = await loop.connect_accepted_socket(lambda: _Sips(tls, wants_much), sock)
+    try:
+        await shaken
+    except BaseException:
+        transport.abort()
+        raise
+
+
+class _Sips(asyncio.BufferedProtocol):
+    """Between a socket and its TLS; changes only how much one look takes."""
+
+    __slots__ = ("_tls", "_wants_much")
+
+    def __init__(self, tls: asyncio.BufferedProtocol, wants_much: Callable[[], bool]) -> None:
+        self._tls = tls
+        self._wants_much = wants_much
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        buffer = memoryview(self._tls.get_buffer(sizehint))
+        return buffer if self._wants_much() else buffer[:_SIP_BYTES]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._tls.buffer_updated(nbytes)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._tls.connection_made(transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._tls.connection_lost(exc)
+
+    def eof_received(self) -> bool | None:
+        return self._tls.eof_received()
+
+    def pause_writing(self) -> None:
+        self._tls.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._tls.resume_writing()
