@@ -6,14 +6,16 @@ UTC: an age in days is counted from the second it began and rounded up to the ne
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from functools import lru_cache
+from functools import cached_property, lru_cache
+from math import inf
 from typing import Final
 
 from sos.catalog.fields import flag, items, number, tags_from, text
 from sos.catalog.model import Expiry, ObjectRecord
+from sos.catalog.rule_sets import Needs, Ranking, RuleSet, Spans
 from sos.packing import pack, unpack
 
 DAY_MS: Final = 24 * 3600 * 1000
@@ -83,7 +85,52 @@ class LifecycleRule:
         return midnight_after(initiated_ms + self.abort_days * DAY_MS)
 
 
-Rules = tuple[LifecycleRule, ...]
+class Rules(tuple[LifecycleRule, ...]):
+    """Those of one bucket, as they were written.
+
+    Apply asks them for each write, and hundreds of writes share an entry: to ask each of a thousand rules cost an
+    election. So they are sorted once, into sets of rules (``sos.catalog.rule_sets``).
+    """
+
+    def covering(self, key: str, size_bytes: int, tags: tuple[tuple[str, str], ...]) -> RuleSet:
+        """Those for which ``LifecycleRule.covers`` holds."""
+        prefixes, sizes, needs = self._filters
+        return prefixes.around(_utf8(key)) & sizes.around(size_bytes) & needs.met_by(tags)
+
+    @cached_property
+    def _filters(self) -> tuple[Spans[bytes], Spans[float], Needs]:
+        prefixes = [_utf8(rule.prefix or "") for rule in self]
+        return (
+            Spans([(prefix, prefix + b"\xff") for prefix in prefixes]),  # no UTF-8 has that byte
+            Spans([_sizes(rule) for rule in self]),
+            Needs([rule.tags for rule in self]),
+        )
+
+    @cached_property
+    def by_days(self) -> Ranking:
+        return Ranking([rule.days for rule in self])
+
+    @cached_property
+    def by_date(self) -> Ranking:
+        return Ranking([rule.date_ms if rule.days is None else None for rule in self])
+
+    @cached_property
+    def by_abort_days(self) -> Ranking:
+        return Ranking([rule.abort_days for rule in self])
+
+
+def _utf8(name: str) -> bytes:
+    return name.encode(errors="surrogatepass")
+
+
+def _sizes(rule: LifecycleRule) -> tuple[float, float]:
+    """The least that it covers, and the least above; none if it is not in force."""
+    low = 0 if rule.larger_than is None else rule.larger_than + 1
+    high = inf if rule.smaller_than is None else rule.smaller_than
+    return (low, high) if rule.is_enabled else (0, 0)
+
+
+NO_RULES: Final = Rules()
 
 
 def midnight_after(time_ms: int) -> int:
@@ -98,18 +145,19 @@ def is_due(when_ms: int | None, now_ms: int) -> bool:
 
 def first_expiry(rules: Rules, key: str, record: ObjectRecord) -> Expiry | None:
     """When a current version goes; of several rules the earliest counts (UG: lifecycle-conflicts)."""
+    if not rules:
+        return None
+    covering = rules.covering(key, record.size_bytes, record.tags)
+    places = rules.by_days.candidates(covering) + rules.by_date.candidates(covering)
     return _first(
-        (rule.expiry_ms(record.modified_ms), rule.name)
-        for rule in rules
-        if rule.covers(key, record.size_bytes, record.tags)
+        (rules[at].expiry_ms(record.modified_ms), rules[at].name) for at in sorted(places)
     )
 
 
 def first_abort(rules: Rules, key: str, initiated_ms: int) -> Expiry | None:
     """When a multipart upload into ``key`` goes that is still in progress."""
-    return _first(
-        (rule.abort_ms(initiated_ms), rule.name) for rule in rules if rule.covers(key, 0, ())
-    )
+    places = rules.by_abort_days.candidates(rules.covering(key, 0, ()))
+    return _first((rules[at].abort_ms(initiated_ms), rules[at].name) for at in places)
 
 
 def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
@@ -118,7 +166,7 @@ def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
 
 
 # --- as the bucket's setting keeps them ---------------------------------------------------------------
-def pack_rules(rules: Rules) -> bytes:
+def pack_rules(rules: Sequence[LifecycleRule]) -> bytes:
     """The stored document."""
     return pack((_VERSION, [_fields(rule) for rule in rules]))
 
@@ -147,10 +195,10 @@ def unpack_rules(data: bytes) -> Rules:
     try:
         version, rules = items(unpack(data))
         if version != _VERSION:
-            return ()
-        return tuple(_rule(items(rule)) for rule in items(rules))
+            return NO_RULES
+        return Rules(_rule(items(rule)) for rule in items(rules))
     except ValueError:
-        return ()
+        return NO_RULES
 
 
 def _rule(fields: list[object]) -> LifecycleRule:

@@ -20,6 +20,7 @@ from sos.catalog.model import (
     AccessKeyRecord,
     BlobId,
     BucketRecord,
+    BucketSetting,
     Member,
     NodeId,
     account_number,
@@ -38,6 +39,7 @@ _PURGED_WITH_FLOOR: Final = 1000
 _DROPPED_WITH_EACH: Final = 256  # about a millisecond
 _COUNTS: Final = struct.Struct(">QQQ")
 _FLOOR: Final = struct.Struct(">Q")
+_SETTINGS_KEPT: Final = 16  # each write asks for lifecycle rules, which may be a megabyte
 
 
 class RowWriter(RowReader):
@@ -54,6 +56,7 @@ class RowWriter(RowReader):
         self._buckets: dict[str, BucketRecord | None] = {}
         self._changed_buckets: dict[str, None] = {}
         self._access_keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
+        self._settings: dict[tuple[int, BucketSetting], bytes | None] = {}
         self._copies: dict[NodeId, MemberCopies | None] = {}
         self._changed_copies: dict[NodeId, None] = {}
         self._voters: tuple[Member, ...] | None = None
@@ -66,6 +69,14 @@ class RowWriter(RowReader):
         if cached is None and name not in self._buckets:
             cached = self._buckets[name] = super().bucket(name)
         return cached
+
+    def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
+        place = bucket_id, setting
+        if place not in self._settings:
+            if len(self._settings) >= _SETTINGS_KEPT:
+                self._settings.clear()
+            self._settings[place] = super().setting(bucket_id, setting)
+        return self._settings[place]
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
         cached = self._access_keys.get(access_key)
@@ -205,6 +216,7 @@ class RowWriter(RowReader):
 
     def _put_setting(self, write: writes.PutSetting) -> None:
         row_key = keys.setting_key(write.bucket_id, write.setting)
+        self._settings.pop((write.bucket_id, write.setting), None)
         if write.document is None:
             self._take(row_key)
         else:

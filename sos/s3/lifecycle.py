@@ -56,7 +56,7 @@ def parse_lifecycle(data: bytes) -> Rules:
         raise InvalidArgument(
             message="Rule ID must be unique. Found same ID for more than one rule"
         )
-    return tuple(_named(rule, at) for at, rule in enumerate(rules))
+    return Rules(_named(rule, at) for at, rule in enumerate(rules))
 
 
 def _named(rule: LifecycleRule, at: int) -> LifecycleRule:

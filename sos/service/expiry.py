@@ -121,7 +121,7 @@ def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
     ]
 
 
-def _prefixes(rules: Rules) -> list[str]:
+def _prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
     """The fewest prefixes that hold all keys that a rule may let go."""
     found: list[str] = []
     for prefix in sorted({rule.prefix or "" for rule in rules if rule.is_enabled}):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import random
+from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,6 +27,8 @@ from sos.catalog.lifecycle import (
     DAY_MS,
     LifecycleRule,
     Rules,
+    first_abort,
+    first_expiry,
     midnight_after,
     pack_rules,
     unpack_rules,
@@ -43,7 +47,7 @@ from sos.clock import ManualClock
 from sos.service.access import CatalogAccess
 from sos.service.expiry import ExpiryWalk, _prefixes
 from tests.integration.s3_single import DirectLink, StoreViews
-from tests.unit.catalog_samples import ROOT, create_bucket, formation, put, with_calls
+from tests.unit.catalog_samples import ROOT, Log, create_bucket, formation, put, run, with_calls
 
 NOON = 1_760_011_200_000 // DAY_MS * DAY_MS + DAY_MS // 2
 
@@ -95,6 +99,71 @@ def test_filters(more: dict[str, object], covered: str) -> None:
     assert "".join(key for key, (size, tags) in keys.items() if one.covers(key, size, tags)) == (
         covered
     )
+
+
+def _lifecycle(*rules: LifecycleRule) -> PutBucketSetting:
+    return PutBucketSetting(
+        access_key=ROOT,
+        bucket="bucket",
+        setting=BucketSetting.LIFECYCLE,
+        document=pack_rules(rules),
+    )
+
+
+def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) -> None:
+    """The result of a write names it, so every release must name the same: as if each rule were asked."""
+    choose = random.Random(1).choice
+    amounts = (None, None, 0, 1, 2, 1 << 30, 1 << 31)
+    dates = (None, 0, midnight_after(NOON), midnight_after(NOON + DAY_MS), 1 << 60, 1 << 61)
+    tags = ((), (), (("a", "1"),), (("a", "2"),), (("a", "1"), ("b", "")))
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        run(store, Log(), create_bucket(), put("k"))
+        with store.view() as view:
+            written = view.object(view.buckets()[0].bucket_id, "k")
+    assert written is not None
+
+    def earliest(found: list[tuple[int | None, str]]) -> Expiry | None:
+        due = [Expiry(when_ms, name) for when_ms, name in found if when_ms is not None]
+        return min(due, key=lambda one: one.when_ms, default=None)
+
+    for _ in range(1000):
+        rules = Rules(
+            rule(
+                name=name, is_enabled=choose((True, True, False)), prefix=choose((None, "a", "ab", "é")),
+                tags=choose(tags), larger_than=choose((None, None, 0, 1)),
+                smaller_than=choose((None, None, 0, 2)), days=choose(amounts),
+                date_ms=choose(dates), abort_days=choose(amounts),
+            )
+            for name in "zyxwvutsrq"
+        )  # fmt: skip
+        key, size_bytes, has = (
+            choose(("a", "abc", "b", "é\U0010ffff")),
+            choose((0, 1, 2)),
+            choose(tags),
+        )
+        record = replace(written, modified_ms=NOON, size_bytes=size_bytes, tags=has)
+
+        assert first_expiry(rules, key, record) == earliest(
+            [(one.expiry_ms(NOON), one.name) for one in rules if one.covers(key, size_bytes, has)]
+        )
+        assert first_abort(rules, key, NOON) == earliest(
+            [(one.abort_ms(NOON), one.name) for one in rules if one.covers(key, 0, ())]
+        )
+
+
+def test_writes_do_not_each_ask_a_thousand_rules(tmp_path: Path) -> None:
+    """400 of them in one entry held every core for a second, and cost an election. New rules count from their place on."""
+    log, count = Log(), 100
+    many = _lifecycle(*(rule(name=str(n), days=2000 - n, prefix="jk"[n % 2]) for n in range(1000)))
+    commands: list[Command] = [*[put("k")] * count, _lifecycle(rule(name="new", days=1)), put("k")]
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        run(store, log, create_bucket(), many, put("k"))
+
+        results, calls = with_calls(lambda: run(store, log, *commands))
+
+    named = [one.expiry[1] for one in results if isinstance(one, Stored) and one.expiry]
+    assert named == ["999"] * count + ["new"]
+    assert calls < 600 * count
 
 
 def test_other_bytes_are_no_rules() -> None:
@@ -359,7 +428,7 @@ def test_pages_that_end_within_a_key(bed: Bed, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_prefixes_walk_every_key_once() -> None:
-    rules: Rules = (
+    rules: tuple[LifecycleRule, ...] = (
         rule(prefix="a/b"),
         rule(prefix="a/"),
         rule(prefix="a0"),

@@ -111,6 +111,7 @@ PURE = frozenset(
         "sos.catalog.fields",
         "sos.catalog.keys",
         "sos.catalog.lifecycle",
+        "sos.catalog.rule_sets",
         "sos.catalog.locks",
         "sos.catalog.records",
         "sos.catalog.upload_codec",

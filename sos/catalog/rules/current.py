@@ -13,7 +13,7 @@ from typing import Final
 
 from sos.catalog.answers import Deleted, Rejection
 from sos.catalog.commands import Position
-from sos.catalog.lifecycle import Rules, first_expiry, unpack_rules
+from sos.catalog.lifecycle import NO_RULES, Rules, first_expiry, unpack_rules
 from sos.catalog.locks import unpack_retention
 from sos.catalog.model import (
     BucketRecord,
@@ -50,9 +50,9 @@ _HAS_LIFECYCLE: Final = 1 << BucketSetting.LIFECYCLE.value
 def lifecycle(view: CatalogView, bucket: BucketRecord) -> Rules:
     """The lifecycle rules that are in force."""
     if not bucket.configured & _HAS_LIFECYCLE:
-        return ()
+        return NO_RULES
     document = view.setting(bucket.bucket_id, BucketSetting.LIFECYCLE)
-    return () if document is None else unpack_rules(document)
+    return NO_RULES if document is None else unpack_rules(document)
 
 
 def has_lock(bucket: BucketRecord) -> bool:
