@@ -80,7 +80,7 @@ SCRUB_PERIOD_S: Final = 24 * 3600.0  # from the end of one paced pass to the sta
 SCRUB_START_S: Final = 300.0  # a node that just started has its log and its blobs to catch up with
 SCRUB_PARALLEL: Final = 2  # unpaced: one waits for the disk while the other computes
 # What a pass that was asked for waits until its finds are made again.
-SCRUB_REPAIR_S_MAX: Final = 90.0
+SCRUB_REPAIR_S_MAX: Final = 90.0  # in which nothing was made again
 
 # --- objects and requests -----------------------------------------------------------------------
 BLOCK_BYTES: Final = 1 * MIB

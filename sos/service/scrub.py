@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from sos.clock import Clock
     from sos.service.access import CatalogAccess
     from sos.service.members import MemberAddresses
+    from sos.service.puller import Outcomes
     from sos.service.scrub_memory import ScrubMemory
 
 _PAGE: Final = 500  # rows decoded without an await
@@ -71,7 +72,7 @@ class Scrub:
         files: BlobFiles,
         checker: ReplicaChecker,
         on_lost: Callable[[BlobId], None],
-        pull: Callable[[Sequence[BlobId]], AsyncGenerator[object, None]],
+        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
         scan_catalog: Callable[[], Awaitable[None]],
         self_id: NodeId,
         clock: Clock,
@@ -381,13 +382,24 @@ class Scrub:
 
     # --- what becomes of it -----------------------------------------------------------------------
     async def _wait_repaired(self, known: Set[BlobId]) -> None:
-        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass); not for ever."""
+        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass), or none is any more.
+
+        Each blob counts as progress once when it has a good copy somewhere, and once when it has one here: so this ends.
+        """
+        await self._try_damaged()
         hoped_at = self._clock.monotonic()  # when some find had a good copy last
         end = hoped_at + self._repair_s_max
-        await self._try_damaged()
+        mended: set[BlobId] = set()
+        damaged, open_min = set(self._damaged.blobs), len(self._open)
         while True:
             await self._settle()
             now = self._clock.monotonic()
+            before, damaged = damaged, set(self._damaged.blobs)
+            news = before - damaged - mended
+            if news or len(self._open) < open_min:
+                mended |= news
+                open_min = min(open_min, len(self._open))
+                hoped_at, end = now, now + self._repair_s_max
             if all(blob in self._damaged for blob in self._open):
                 if now >= min(hoped_at + self._mending_s(known), end):
                     await self._damaged.find_names(anew=True)
@@ -401,14 +413,16 @@ class Scrub:
 
     async def _try_damaged(self) -> None:
         """The leader has each tried ever more seldom: a person may have put a file back since."""
-        blobs = self._damaged.blobs
+        blobs, loop, begun_bytes = self._damaged.blobs, asyncio.get_running_loop(), 0
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(self._repair_s_max):
+            async with asyncio.timeout(self._repair_s_max) as patience:
                 for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
                     batch = blobs[start : start + RESYNC_BATCH_BLOBS]
                     async with aclosing(self._pull(batch)) as outcomes:
-                        async for _ in outcomes:
-                            pass
+                        async for told in outcomes:
+                            if told.pulled or told.begun_bytes != begun_bytes:
+                                patience.reschedule(loop.time() + self._repair_s_max)
+                            begun_bytes = told.begun_bytes
                     await self._access.read(lambda _: None)  # a report is answered before it shows
 
     def _mending_s(self, tried: Set[BlobId]) -> float:

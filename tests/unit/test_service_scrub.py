@@ -22,13 +22,14 @@ from sos.catalog.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
 from sos.catalog.store import CatalogStore
 from sos.checksum import crc64nvme
 from sos.cli.scrub import _at as progress_of
-from sos.clock import SystemClock
+from sos.clock import ManualClock, SystemClock
 from sos.disk import SystemDisk, SystemFile
 from sos.errors import FatalStop, Unavailable
 from sos.limits import KIB, MIB
 from sos.s3.version_ids import version_id
 from sos.service.access import CatalogAccess
 from sos.service.damaged import Damaged
+from sos.service.puller import Outcomes, Pulled
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import Position, Remembered, ScrubMemory
 from tests.faults.calls import failing
@@ -125,9 +126,9 @@ def _die(error: FatalStop) -> None:
     raise AssertionError(error)
 
 
-async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[object, None]:
+async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
     """Nobody has any."""
-    yield None
+    yield Outcomes([Pulled(name, is_here=False) for name in blobs])
 
 
 class Bed:
@@ -152,13 +153,18 @@ class Bed:
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
             on_lost=self._lost,
-            pull=_pull_nothing,
             scan_catalog=lambda: asyncio.sleep(0),
             self_id=N1,
-            clock=SystemClock(),
             version_id=version_id,
             memory=ScrubMemory(self.directory / "scrub", N1),
-            **{"bytes_s": 1 << 40, "start_s": 0.0, "repair_s_max": 0.0, **more},
+            **{
+                "pull": _pull_nothing,
+                "clock": SystemClock(),
+                "bytes_s": 1 << 40,
+                "start_s": 0.0,
+                "repair_s_max": 0.0,
+                **more,
+            },
         )
 
     def _lost(self, name: BlobId) -> None:
@@ -418,6 +424,39 @@ def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(be
     values = bed.run(work())
 
     assert (values["repaired"], values["damaged_blobs"]) == (1, 0)
+
+
+@pytest.mark.parametrize("holders", [(N1, N2), (N1,)], ids=["a good copy elsewhere", "none"])
+def test_a_pass_waits_for_as_long_as_finds_are_made_again(
+    bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With thousands it gave up after 90 s, and listed as damaged what was being mended. It ends when no more is."""
+    monkeypatch.setattr("sos.service.scrub._SETTLE_S", 0.0)
+    clock, rows = ManualClock(), bed.catalog.rows
+    scrub = bed.make(clock=clock, repair_s_max=90.0)
+    sound: list[tuple[Path, bytes, BlobRecord]] = []
+
+    def look(name: BlobId) -> BlobRecord | None:
+        """Between two looks at the first, which stays bad, time passes and another one is mended."""
+        if name == blob(1) and scrub.values()["reads"] == "nothing":
+            clock.advance(40.0 if N2 in holders else 2.0)
+            if len(sound) > 1:
+                path, data, row = sound.pop()
+                path.write_bytes(data)
+                rows[row.blob] = row
+        return rows.get(name)
+
+    async def work() -> dict[str, Any]:
+        for number in range(1, 9):
+            await bed.store(number, KIB, holders)
+            sound.append((bed.path(number), bed.path(number).read_bytes(), rows[blob(number)]))
+            _flip(bed.path(number), 100)
+        monkeypatch.setattr(bed.catalog, "blob", look)
+        return await asyncio.wait_for(scrub.run_now(bed.reports.append), 20)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["unrepaired"]) == (7, 1)
 
 
 def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
