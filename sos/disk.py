@@ -394,6 +394,29 @@ def is_no_space(error: BaseException | None) -> bool:
     return isinstance(error, OSError) and error.errno in _NO_SPACE
 
 
+def only_lacked_room(error: BaseException) -> bool:
+    """Whether ``error`` is a ``DiskFull``, or the stop made of one. A sync may say ENOSPC, too, but never raises that."""
+    while (
+        isinstance(error, FatalStop | StartRefused)
+        and error.exit_code == EXIT_DISK
+        and error.__cause__
+    ):
+        error = error.__cause__
+    # Not while it cleaned up after another error, which may have been that of a sync.
+    return isinstance(error, DiskFull) and (error.__cause__ or error).__context__ is None
+
+
+@contextmanager
+def telling_full(path: str | os.PathLike[str]) -> Iterator[None]:
+    """Around calls that make or write ``path`` past a ``Disk``; never around a sync. Raises: DiskFull for no space."""
+    try:
+        yield
+    except OSError as error:
+        if isinstance(error, DiskFull) or not is_no_space(error):
+            raise
+        raise _told_apart(error, os.fspath(path)) from error
+
+
 def is_disk_fault(error: BaseException | None) -> bool:
     """Whether ``error`` means that the disk or its file system is broken."""
     return isinstance(error, OSError) and error.errno in DISK_FAULT_ERRNOS

@@ -52,6 +52,14 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
         )
 
 
+def lacks_room(config: Config) -> bool:
+    """Whether the node would take no log entries for want of space. Of other trouble a start tells."""
+    try:
+        return _lacks_room(Path(config.node.data), disk_sizes(config).floor)
+    except OSError:
+        return False
+
+
 def shut_out_of(data: Path, mode: int) -> Path | None:
     """Something that a start opens, and this user may not use in ``mode`` of ``os.access``. Raises: OSError."""
     paths = (path for pattern in _OPENED for path in data.glob(pattern))

@@ -6,6 +6,8 @@ import errno
 from typing import Final
 
 EXIT_USAGE: Final = 2  # wrong flags, configuration, seed list, key: nothing was written
+# EX_CANTCREAT: a write of the core, and no sync, found no room; its supervisor waits for some.
+EXIT_FULL: Final = 73
 EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on journal, vote, catalog or blob sync
 EXIT_SHORT: Final = 75  # EX_TEMPFAIL: no descriptor or no memory for what must be written
 EXIT_DAMAGE: Final = 76  # the node's own state failed its checks at start or while running

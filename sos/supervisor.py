@@ -22,11 +22,12 @@ from typing import Final, NamedTuple
 
 from sos.clock import Clock, SystemClock
 from sos.config import Config
-from sos.disk_errors import check_disk_errors, note_disk_error
+from sos.disk_errors import check_disk_errors, lacks_room, note_disk_error
 from sos.errors import (
     DAMAGE_NOTE_NAME,
     EXIT_DAMAGE,
     EXIT_DISK,
+    EXIT_FULL,
     EXIT_REMOVED,
     EXIT_SHORT,
     EXIT_USAGE,
@@ -43,6 +44,8 @@ _KILL_S: Final = 0.5  # of the drain: what SIGKILL takes
 _GATEWAY_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)  # it serves within a second (faults.md 90)
 # Damage soon after a return as a wiped member is that of the disk; a shortage soon after a start, that of the machine.
 _REVIVAL_CALM_S: Final = 60.0
+_ROOM_LOOK_S: Final = 1.0
+_ROOM_AGAIN_S: Final = 10.0  # of one that had room a moment ago: each return may cost an election
 _GATEWAY_CALM_S: Final = 10.0  # a gateway that ran this long has not failed in a row
 # A gateway that ends so will end so again; one that was killed or hit a bug is started again.
 _NODE_ENDING_CODES: Final = frozenset({EXIT_USAGE, EXIT_DISK, EXIT_DAMAGE, EXIT_REMOVED})
@@ -207,7 +210,8 @@ class Node:
         for child in self._gateways.values():
             child.process.kill()
         for child in self._gateways.values():
-            child.process.wait()
+            if child.process.wait() == EXIT_DISK:  # no end of the core may hide that
+                self.exit_code = EXIT_DISK
         is_ordered = self.phase is NodePhase.STOPPING
         ending = code if code >= 0 else 128 - code  # as a shell tells a signal
         if self.exit_code != EXIT_DISK and not (is_ordered and self.exit_code):
@@ -233,6 +237,7 @@ class Supervision:
         self._is_finishing = False
         self._code = 0
         self._posted: deque[Callable[[], None]] = deque()
+        self._later: tuple[float, Callable[[], None]] | None = None
         self._waker, self._wakee = socket.socketpair()
         self._waker.setblocking(False)
         self._wakee.setblocking(False)
@@ -242,11 +247,17 @@ class Supervision:
         self._posted.append(action)
         self._wake()
 
+    def later(self, after_s: float, action: Callable[[], None]) -> None:
+        """Run ``action`` then, unless all is being stopped; one at a time. Main thread only."""
+        assert self._later is None
+        self._later = (time.monotonic() + after_s, action)
+
     def finish(self, code: int = 0) -> None:
         """Stop all nodes; ``run`` then returns ``code``. Main thread only (``post`` it)."""
         if not self._is_finishing:
             self._is_finishing = True
             self._code = code
+            self._later = None
             for node in self.nodes:
                 node.stop()
 
@@ -271,6 +282,9 @@ class Supervision:
             self._drain_wakee()
             while self._posted:
                 self._posted.popleft()()
+            if self._later is not None and self._later[0] <= time.monotonic():
+                (_, action), self._later = self._later, None
+                action()
             self._check_nodes()
             if self._is_finishing and all(
                 node.phase in (NodePhase.IDLE, NodePhase.DEAD) for node in self.nodes
@@ -291,6 +305,8 @@ class Supervision:
 
     def _wait_ms(self) -> int | None:
         dues = [due for node in self.nodes if (due := node.due_in_s()) is not None]
+        if self._later is not None:
+            dues.append(max(self._later[0] - time.monotonic(), 0.0))
         return int(min(dues) * 1000) + 1 if dues else None
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
@@ -317,7 +333,7 @@ class _Reviver:
     """Starts a node again where a new process helps.
 
     One that left a note of damage comes back as a wiped member (protocols.md 1.2); one that ran short has all its
-    descriptors and memory again (faults.md 44).
+    descriptors and memory again (faults.md 44); one whose write found no room goes on when there is some, however often.
     """
 
     def __init__(self, supervision: Supervision) -> None:
@@ -327,6 +343,14 @@ class _Reviver:
     def on_dead(self, node: Node) -> None:
         """Once; a node that ends in the same way again at once stays down, so that nothing spins."""
         now, code = time.monotonic(), node.exit_code
+        if code == EXIT_FULL:
+            sys.stderr.write(
+                f"sos: no space is left on the disk of {node.config.node.data}: free some, and the node starts again by itself; nothing is lost\n"
+            )
+            node.exit_code = 0  # should it be stopped meanwhile
+            is_again = now - self._started.get(code, -inf) < _REVIVAL_CALM_S
+            self._wait_for_room(node, _ROOM_AGAIN_S if is_again else _ROOM_LOOK_S)
+            return
         is_noted = os.path.exists(os.path.join(node.config.node.data, DAMAGE_NOTE_NAME))
         helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and is_noted)
         is_again = helps and now - self._started.get(code, -inf) < _REVIVAL_CALM_S
@@ -338,7 +362,19 @@ class _Reviver:
         if is_again or not helps:
             self._supervision.finish(code)
             return
-        self._started[code] = now
+        self._start(node, code)
+
+    def _wait_for_room(self, node: Node, wait_s: float) -> None:
+        def look() -> None:
+            if lacks_room(node.config):
+                self._wait_for_room(node, _ROOM_LOOK_S)
+            else:
+                self._start(node, EXIT_FULL)
+
+        self._supervision.later(wait_s, look)
+
+    def _start(self, node: Node, code: int) -> None:
+        self._started[code] = time.monotonic()
         try:
             node.start()
         except StartRefused as error:

@@ -22,7 +22,7 @@ from typing import Final, Protocol, cast
 import lmdb
 
 from sos.catalog.free_pages import highest_page, lacks_only_free_pages
-from sos.disk import is_no_space, name_exists, write_all
+from sos.disk import is_no_space, name_exists, telling_full, write_all
 from sos.errors import (
     DISK_FAULT_ERRNOS,
     SHORTAGE_ERRNOS,
@@ -136,7 +136,8 @@ def open_writer(directory: Path) -> Environment:
     The file is written, not mapped for writing: where a page finds no room the commit fails, and nobody dies of
     SIGBUS. Raises: LmdbError, Corruption, DiskFull, OSError.
     """
-    _prepare_lock_file(directory)
+    with telling_full(directory):
+        _prepare_lock_file(directory)
     try:
         environment = lmdb.open(
             str(directory),
@@ -316,13 +317,16 @@ def read_pointer(directory: Path) -> int:
 def write_pointer(directory: Path, generation: int) -> None:
     """Make ``generation`` the one in use; when this returns it stays so after a power cut."""
     temporary = directory / f"{POINTER}.tmp"
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    with telling_full(temporary):
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
-        write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
+        with telling_full(temporary):
+            write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-    os.rename(temporary, directory / POINTER)
+    with telling_full(directory):
+        os.rename(temporary, directory / POINTER)
     sync_path(directory)
 
 
@@ -331,7 +335,8 @@ def make_generation(directory: Path, generation: int) -> Path:
     path = generation_directory(directory, generation)
     if path.exists():
         shutil.rmtree(path)
-    path.mkdir(mode=0o700)
+    with telling_full(path):
+        path.mkdir(mode=0o700)
     return path
 
 

@@ -39,6 +39,7 @@ from sos.catalog.model import FormationRecord
 from sos.catalog.records import State
 from sos.catalog.restoring import restore
 from sos.catalog.views import View, open_view
+from sos.disk import telling_full
 from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, Corruption, FatalStop
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
@@ -310,7 +311,8 @@ class CatalogStore:
         old, generation = self._environment, self._generation + 1
         try:
             path = make_generation(self._directory, generation)
-            os.rename(file, path / DATA_FILE)
+            with telling_full(path):
+                os.rename(file, path / DATA_FILE)
             sync_path(path / DATA_FILE)
             if boundary:
                 _write_boundary(path / _BOUNDARY_FILE, boundary)
@@ -394,7 +396,8 @@ def read_boundary(generation: Path) -> bytes | None:
 
 
 def _write_boundary(path: Path, boundary: bytes) -> None:
-    path.write_bytes(records.seal(_BOUNDARY_KEY, boundary))
+    with telling_full(path):
+        path.write_bytes(records.seal(_BOUNDARY_KEY, boundary))
     os.chmod(path, 0o600)
     sync_path(path)
 

@@ -26,11 +26,12 @@ from sos.core.only_member import OnlyMember
 from sos.core.proposer import Row
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
-from sos.disk import is_disk_fault, misplaced, start_refusal
+from sos.disk import is_disk_fault, misplaced, only_lacked_room, start_refusal
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
     EXIT_DISK,
+    EXIT_FULL,
     EXIT_SHORT,
     Corruption,
     FatalStop,
@@ -126,7 +127,8 @@ class CoreProcess:
             error = starting.exception()
             if error is not None:
                 is_disk = isinstance(error, OSError) and start_refusal(config.node.data, error)
-                if isinstance(error, StartRefused | FatalStop) or is_disk:
+                is_refusal = isinstance(error, StartRefused | FatalStop) or is_disk
+                if is_refusal and not only_lacked_room(error):
                     raise error
                 self.stop_now(error)
             await stopping
@@ -290,6 +292,9 @@ class CoreProcess:
         if is_shortage(error):
             code = EXIT_SHORT
             log.error("core.fatal", why=str(error) or repr(error), exit_code=code)
+        elif only_lacked_room(error):
+            code = EXIT_FULL
+            log.error("core.fatal", why=str(error), exit_code=code)
         elif isinstance(error, FatalStop | StartRefused):
             code = error.exit_code
             log.error("core.fatal", why=str(error), exit_code=code)

@@ -26,7 +26,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.config import Config, Secrets
 from sos.core.returning import load_or_return
-from sos.disk import Disk, Lock, is_disk_fault, misplaced, write_all
+from sos.disk import Disk, Lock, is_disk_fault, misplaced, telling_full, write_all
 from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
@@ -151,13 +151,15 @@ def write_root_keys(data: str, record: FormationRecord) -> str:
     """Write the root keys, 0600, in the form a shell can source; returns the path."""
     path = os.path.join(data, "root-keys")
     temporary = f"{path}.tmp"
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    with telling_full(path):
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         text = (
             f"SOS_ROOT_ACCESS_KEY={record.root_access_key}\n"
             f"SOS_ROOT_SECRET_KEY={record.root_secret_key}\n"
         )
-        write_all(os.pwrite, descriptor, text.encode(), 0)
+        with telling_full(path):
+            write_all(os.pwrite, descriptor, text.encode(), 0)
         os.fsync(descriptor)
     finally:
         os.close(descriptor)

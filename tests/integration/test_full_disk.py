@@ -5,13 +5,14 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from sos.errors import EXIT_DISK
-from tests.faults import tmpfs
+from tests.faults import gates, tmpfs
 from tests.faults.capabilities import needs
 from tests.integration.changing import address_of, start_member
 from tests.integration.cluster import Cluster, TestNode
@@ -241,6 +242,36 @@ def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) ->
     cluster.wait_ready()
     wait_in_sync(cluster, node)
     check_all(cluster, {"kept": LARGE})
+
+
+def test_a_node_whose_last_room_goes_during_a_write_comes_back_with_the_space(
+    tmp_path: Path,
+) -> None:
+    """Scenario 38: it ended with the code of a broken disk, and stayed down."""
+    alone, paused = Cluster(tmp_path, count=1), tmp_path / "paused"
+    (node,) = alone.nodes
+    node.data.mkdir()
+    gates.arm(node, ["journal.segment.switch"], f"pause:{paused}")
+    with tmpfs.small_disk(node.data, 20 * MIB), alone, ThreadPoolExecutor(1) as pool:
+        alone.start()
+        make_bucket(node)
+        gate = gates.gate_of(node, "journal.segment.switch")
+        gate.touch()
+        stored: dict[str, bytes] = {}
+        writing = pool.submit(_fill, node, SMALL, stored)
+        alone.wait(paused.exists, "the journal begins a segment")
+
+        tmpfs.fill(node.data)
+        gate.unlink()
+        paused.unlink()
+        alone.wait(lambda: "starts again by itself" in node.log_tail(), "it waits for room")
+        writing.exception()
+        tmpfs.free(node.data)
+
+        alone.wait_ready()
+        assert stored
+        check_all(alone, stored)
+        assert not (node.data / "blobs" / "disk-errors").exists()
 
 
 def test_nobody_is_replaced_by_a_member_without_room(tmp_path: Path) -> None:

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.environment import has_pointer
-from sos.disk import Disk, SystemDisk
+from sos.catalog.environment import has_pointer, write_pointer
+from sos.disk import Disk, SystemDisk, only_lacked_room
 from sos.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 from tests.faults.calls import failing
 from tests.faults.simdisk import SimDisk
@@ -346,3 +346,32 @@ def test_a_failed_close_does_not_hide_a_failed_sync(
         patch.setattr(os, "close", close)
         with pytest.raises(FatalStop), closing(file):
             file.fsync()
+
+
+@pytest.mark.parametrize("call", ["open", "pwrite", "fsync", "rename"])
+def test_no_space_at_a_sync_is_no_lack_of_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
+) -> None:
+    """P19: a node that only lacked room is started again unasked; one whose sync failed never is, whatever it said."""
+    monkeypatch.setattr(os, call, failing(errno.ENOSPC))
+
+    def write_by_disk() -> None:
+        with closing(SystemDisk().create(str(tmp_path / "a"))) as file:
+            file.pwrite(b"a", 0)
+            file.fsync()
+        SystemDisk().rename(str(tmp_path / "a"), str(tmp_path / "b"))
+
+    for write in (write_by_disk, lambda: write_pointer(tmp_path, 1)):
+        with pytest.raises((OSError, FatalStop)) as raised:
+            write()
+        stop = FatalStop("catalog", exit_code=EXIT_DISK)
+        stop.__cause__ = raised.value
+        assert only_lacked_room(stop) == (call != "fsync")
+
+
+def test_a_lack_of_room_does_not_hide_a_failed_sync() -> None:
+    """P19: where blocks are copied on write, the cleaning up after it may find none."""
+    full = DiskFull(errno.ENOSPC, "unlink")
+    full.__context__ = FatalStop("sync", exit_code=EXIT_DISK)
+
+    assert not only_lacked_room(full)
