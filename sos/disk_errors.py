@@ -52,12 +52,17 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
         )
 
 
-def lacks_room(config: Config) -> bool:
-    """Whether the node would take no log entries for want of space. Of other trouble a start tells."""
+def has_room_again(config: Config) -> bool:
+    """Whether a node that ended for want of space would take log entries now. Of other trouble a start tells.
+
+    Not while its directory is unmounted or moved, as to make room: in the empty place it would begin a new store.
+    """
+    data = Path(config.node.data)
     try:
-        return _lacks_room(Path(config.node.data), disk_sizes(config).floor)
-    except OSError:
-        return False
+        (data / "identity").lstat()
+        return not _lacks_room(data, disk_sizes(config).floor)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
 
 
 def shut_out_of(data: Path, mode: int) -> Path | None:

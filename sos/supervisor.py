@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from sos.clock import Clock, SystemClock
 from sos.config import Config
-from sos.disk_errors import check_disk_errors, lacks_room, note_disk_error
+from sos.disk_errors import check_disk_errors, has_room_again, note_disk_error
 from sos.errors import (
     DAMAGE_NOTE_NAME,
     EXIT_DAMAGE,
@@ -366,10 +366,10 @@ class _Reviver:
 
     def _wait_for_room(self, node: Node, wait_s: float) -> None:
         def look() -> None:
-            if lacks_room(node.config):
-                self._wait_for_room(node, _ROOM_LOOK_S)
-            else:
+            if has_room_again(node.config):
                 self._start(node, EXIT_FULL)
+            else:
+                self._wait_for_room(node, _ROOM_LOOK_S)
 
         self._supervision.later(wait_s, look)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from sos.config import load
-from sos.disk_errors import check_disk_errors, note_disk_error
+from sos.disk_errors import check_disk_errors, has_room_again, note_disk_error
 from sos.disk_sizes import disk_sizes
 from sos.errors import StartRefused
 from sos.settings import Config
@@ -45,6 +45,17 @@ def test_errors_count_below_the_reserve_too(
     _leave_free(monkeypatch, disk_sizes(config).reserve - 1)
     with pytest.raises(StartRefused, match=r"failed twice.* only if other members have the data"):
         _end_twice_and_start(config)
+
+
+def test_the_empty_place_of_a_directory_is_no_room(config: Config, tmp_path: Path) -> None:
+    """P1: a full disk was unmounted while its node waited, which then formed a new cluster on the mount point."""
+    (tmp_path / "identity").touch()
+    assert has_room_again(config)
+
+    shutil.rmtree(tmp_path)
+    assert not has_room_again(config)
+    tmp_path.mkdir()
+    assert not has_room_again(config)
 
 
 def test_a_copy_on_a_new_disk_starts_at_once(
