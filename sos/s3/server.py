@@ -37,7 +37,10 @@ _LOG_S: Final = 10.0
 
 
 class _Client(Connection):
-    """Known to its server from the moment it is open: one whose TLS handshake fails never is."""
+    """Known to its server from the moment it is open: one whose TLS handshake fails never is.
+
+    ``on_open`` may give a refusal, which takes its place.
+    """
 
     __slots__ = ("_on_open",)
 
@@ -45,15 +48,19 @@ class _Client(Connection):
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
-        on_open: Callable[[Connection], None],
+        on_open: Callable[[Connection], _Refusal | None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
         self._on_open = on_open
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._on_open(self)
-        super().connection_made(transport)
+        refusal = self._on_open(self)
+        if refusal is None:
+            super().connection_made(transport)
+        else:
+            transport.set_protocol(refusal)
+            refusal.connection_made(transport)
 
 
 class _Refusal(asyncio.Protocol):
@@ -204,15 +211,21 @@ class HttpServer:
 
     def _are_too_costly(self, connections: int) -> bool:
         # Asked also of few: the question collects garbage, if need be.
-        if self._is_memory_short() and connections >= _CLIENTS_MIN:
-            return True
-        return bool(self._tls_ports) and connections >= self._tls_clients_max
+        return (self._is_memory_short() and connections >= _CLIENTS_MIN) or self._is_tls_full()
 
-    def _remember(self, connection: Connection) -> None:
+    def _is_tls_full(self) -> bool:
+        """Handshakes do not count: they can begin no request, and a stranger would hold a place by saying nothing."""
+        return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
+
+    def _remember(self, connection: Connection) -> _Refusal | None:
+        if self._is_tls_full():  # since its handshake began
+            self._on_refused()
+            return _Refusal(self._refused)
         self._connections.add(connection)
         self._idle.clear()
         if self._is_draining:
             connection.start_draining()
+        return None
 
     def _forget(self, connection: Connection) -> None:
         self._connections.discard(connection)

@@ -193,6 +193,30 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_pat
     uvloop.run(scenario())
 
 
+def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tmp_path: Path) -> None:
+    """Scenario 44: 512 sockets that said nothing kept every client out of a node with 256 MiB."""
+    certificate, key = map(str, make_certificate(tmp_path))
+    trust = ssl.create_default_context(cafile=certificate)
+
+    async def scenario() -> None:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=128 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls_context(certificate, key))
+        late_reader, late = await asyncio.open_connection(*listener.getsockname())
+        _, client = await asyncio.open_connection(*listener.getsockname(), ssl=trust)
+        client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+        assert await asyncio.wait_for(handler.bodies.get(), 5) == b"a"
+
+        await late.start_tls(trust, server_hostname="127.0.0.1")
+        assert await asyncio.wait_for(late_reader.read(12), 5) == b"HTTP/1.1 503"
+        for writer in (late, client):
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
 def test_the_watch_over_deadlines_outlives_an_error() -> None:
     """One failed look at the memory ended it, and no silent client was ever sent away again."""
 
