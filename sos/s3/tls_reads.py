@@ -33,7 +33,11 @@ async def accept_tls(
     tls = SSLProtocol(
         loop, protocol, context, shaken, server_side=True, ssl_handshake_timeout=HEADERS_S_MAX
     )
-    transport, _ = await loop.connect_accepted_socket(lambda: _Sips(tls, wants_much), sock)
+    try:
+        transport, _ = await loop.connect_accepted_socket(lambda: _Sips(tls, wants_much), sock)
+    except BaseException:
+        shaken.cancel()  # also if it has failed already: else the loop logs that
+        raise
     try:
         await shaken
     except BaseException:

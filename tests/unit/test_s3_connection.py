@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import gzip
 import socket
 import ssl
@@ -215,6 +216,27 @@ def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tmp_path: Path) ->
         await server.close()
 
     uvloop.run(scenario())
+
+
+def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path) -> None:
+    """Scenario 44: the loop told of an exception that nobody had retrieved."""
+    tls = tls_context(*map(str, make_certificate(tmp_path)))
+    told: list[object] = []
+
+    async def scenario() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, what: told.append(what))
+        for turns in range(8):
+            server = HttpServer(Handler())
+            listener = socket.create_server(("127.0.0.1", 0))
+            await server.listen(listener, tls)
+            socket.create_connection(listener.getsockname()).close()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await server.close()
+
+    uvloop.run(scenario())
+    gc.collect()
+    assert not told
 
 
 def test_the_watch_over_deadlines_outlives_an_error() -> None:
