@@ -354,7 +354,8 @@ class Connection(asyncio.Protocol):
         """The next request's head; None when there will be none. Raises: WireError."""
         self._head_started = bool(self._pending)
         end = self._head_end() if self._head_started else -1
-        if end < 0 and not self._eof and not is_no_head(self._pending):
+        may_end = not self._eof and len(self._pending) <= HEAD_BYTES_MAX
+        if end < 0 and may_end and not is_no_head(self._pending):
             wait_s = HEADERS_S_MAX if self._head_started else KEEP_ALIVE_S_MAX
             self.deadline = self.loop.time() + wait_s
             if self._paused_reading:

@@ -28,7 +28,7 @@ from sos.s3.operations import BodyPlan
 from sos.s3.request_body import BodyIdle, RequestBody
 from sos.s3.server import HttpServer
 from sos.s3.sigv4 import Payload, PayloadMode
-from sos.s3.wire import WireError, WireHead
+from sos.s3.wire import HEAD_BYTES_MAX, WireError, WireHead
 from sos.tls import tls_context
 from tests.compat.tls import make_certificate
 
@@ -71,6 +71,21 @@ def test_a_compressed_body_stays_as_it_is() -> None:
         return await handler.bodies.get()
 
     assert asyncio.run(received()) == body
+
+
+def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
+    """Scenario 44: it waited for one more byte, and was then called too slow."""
+    first = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def refused() -> list[Exception]:
+        handler = Handler()
+        handler.connection.data_received(first + b"GET / HTTP/1.1\r\nx: " + b"a" * HEAD_BYTES_MAX)
+        assert handler.connection.task is not None
+        await asyncio.wait_for(handler.connection.task, 5)
+        return handler.refused
+
+    (error,) = asyncio.run(refused())
+    assert "too large" in str(error)
 
 
 def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
