@@ -189,7 +189,7 @@ def _fields(rule: LifecycleRule) -> tuple[object, ...]:
     )
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=32)  # of the largest each takes 4 MiB; a small one is read in microseconds
 def unpack_rules(data: bytes) -> Rules:
     """Rules from ``pack_rules``. None, for other bytes: apply reads them, and may not fail."""
     try:
