@@ -350,7 +350,7 @@ class View(RowReader):
             for row_key, value in islice(rows, limit)
         ]
 
-    def accounts(self, *, after: str = "", limit: int | None = None) -> list[AccountRecord]:
+    def accounts(self, *, after: str = "", limit: int) -> list[AccountRecord]:
         """Accounts by number, without the root one."""
         rows = self._rows(keys.ACCOUNT, keys.account_key(after) + b"\0")
         return [records.decode_account(*row) for row in islice(rows, limit)]

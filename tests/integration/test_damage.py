@@ -16,6 +16,7 @@ from sos.blob.format import FOOTER_BYTES
 from sos.catalog import keys
 from tests.compat.raw import Credentials, RawClient
 from tests.faults.capabilities import needs
+from tests.faults.rot import rot_body
 from tests.faults.strace import injected
 from tests.integration.changing import run_sos
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
@@ -249,9 +250,8 @@ def _damage_rows(node: TestNode, *names: str) -> None:
             # In its MD5, if it has one: there only the checksum tells.
             value[value.index(md5) if md5 and md5 in value else len(value) // 2] ^= 1
             if row_key.startswith(keys.INLINE):
-                value[0] ^= (
-                    1  # with its checksum gone too, no other member's row can be told to be the same
-                )
+                # With its checksum gone too, no other member's row can be told to be the same.
+                value[0] ^= 1
             transaction.put(row_key, bytes(value))
     environment.close()
 
@@ -294,12 +294,6 @@ def _get_at_once(node: TestNode, asked: list[tuple[str, str]]) -> list[Reply]:
             tell_gateways(signal.SIGCONT)
 
 
-def _rot_body(node: TestNode, body: bytes) -> None:
-    """One bit of a small body, in the file of the running node."""
-    (file,) = node.data.glob("catalog/*/data.mdb")
-    _flip(file, file.read_bytes().index(body[:64]) + 100)
-
-
 def test_rotten_small_bodies_are_put_back_and_nobody_stops(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -310,8 +304,9 @@ def test_rotten_small_bodies_are_put_back_and_nobody_stops(
     check_all(cluster, bodies)
     processes = [node.children() for node in cluster.nodes]
     for node, kept in zip(cluster.nodes, bodies, strict=True):
+        (file,) = node.data.glob("catalog/*/data.mdb")
         for key in bodies.keys() - {kept}:
-            _rot_body(node, bodies[key])
+            rot_body(file, bodies[key])
     node = cluster.nodes[0]
     monkeypatch.setenv("SOS_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
 
@@ -336,7 +331,7 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
     bodies = {"record": b"in the catalog", "body": content("body", 16 * KIB)}
     for key, body in bodies.items():
         put_ok(other, key, body)
-    # The node's own rounds check the last row of this table (decision 94), and would end it at any moment.
+    # A search in this table for a newer blob checks its last row (decision 94), and would end the node too early.
     put_ok(other, "sound", b"behind the damaged body")
     bodies["parts"] = content("parts", 100 * KIB)
     _put_in_parts(other, "parts", bodies["parts"])

@@ -24,9 +24,9 @@ from sos.raft.identity import DataDirectory
 from sos.raft.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import PATHS, Run, _read, _target
+from tests.faults.rot import rot_body
 from tests.faults.simdisk import SimDisk
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
-from tests.sim.nodes.machine import Machine
 from tests.sim.nodes.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
@@ -352,14 +352,6 @@ def test_a_damaged_catalog_makes_a_new_member(
     _check_comes_back_empty(run)
 
 
-def _rot_body(machine: Machine, body: bytes) -> None:
-    assert machine.store is not None
-    at = machine.store.file.read_bytes().index(body[:64]) + 1000
-    with machine.store.file.open("r+b") as file:
-        file.seek(at)
-        file.write(bytes([body[1000] ^ 1]))
-
-
 def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other() -> None:
     """It refused copy after copy, until somebody read those objects, or asked for a scrub."""
     run = Run(PATHS["install"])
@@ -371,7 +363,8 @@ def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other(
             run.put(machine.name, 5_000)
         PATHS["install"].prepare(run)
         for number, machine in enumerate(others, 1):
-            _rot_body(machine, body_of(number, 5_000))
+            assert machine.store is not None
+            rot_body(machine.store.file, body_of(number, 5_000))
 
         run.cluster.keep_up(lambda: 0.2)
         run.until(run.cluster.is_whole)

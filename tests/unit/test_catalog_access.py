@@ -72,7 +72,7 @@ def test_accounts_are_made_once(catalog: Catalog) -> None:
     key = CreateAccessKey(access_key=AccessKeyId("K"), secret_key="s", created_ms=1, account=other)
     assert catalog.do(key) is Rejection.NO_SUCH_ACCOUNT
     with catalog.store.view() as view:
-        assert [account.name for account in view.accounts()] == ["team"]
+        assert [account.name for account in view.accounts(limit=10)] == ["team"]
         assert view.account(account_number(other)) is None
         assert view.scan_digest() == view.digests().record_sum
 

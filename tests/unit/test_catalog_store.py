@@ -41,6 +41,7 @@ from sos.packing import pack
 from tests.faults import tmpfs
 from tests.faults.capabilities import needs
 from tests.faults.readers import reading
+from tests.faults.rot import write_over
 from tests.unit.catalog_samples import (
     NODES,
     ROOT,
@@ -786,14 +787,7 @@ def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
     rotten = bytearray(value)
     for span in spans:
         rotten[span] = bytes(byte ^ 0xFF for byte in value[span])
-    _write_over(store, value, bytes(rotten))
-
-
-def _write_over(store: CatalogStore, value: bytes, rotten: bytes) -> None:
-    at = store.file.read_bytes().index(value)
-    with store.file.open("r+b") as file:
-        file.seek(at)
-        file.write(rotten)
+    write_over(store.file, value, bytes(rotten))
 
 
 @pytest.mark.parametrize(
@@ -816,7 +810,7 @@ def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
 
 def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> None:
     store, row_key, value = _with_small_body(path)
-    _write_over(store, value, value[:496].ljust(len(value), b"\0"))
+    write_over(store.file, value, value[:496].ljust(len(value), b"\0"))
 
     assert store.restore_row(row_key, value)
 
@@ -869,9 +863,7 @@ def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path)
     """One bit lies between the two tables; who hears that a blob has no row unlinks its file."""
     store = CatalogStore.create(path, formation())
     run(store, Log(), create_bucket(), put("key", blob_body(1)))
-    with store.file.open("r+b") as file:
-        file.seek(store.file.read_bytes().index(keys.blob_key(blob_id(1))))
-        file.write(keys.INLINE)
+    write_over(store.file, keys.blob_key(blob_id(1)), keys.INLINE)
 
     with store.view() as view:
         for search in (view.blobs, lambda: view.has_blob_file(blob_id(1))):

@@ -22,6 +22,7 @@ from sos.errors import BadRow, Corruption, Unavailable
 from sos.link.protocol import Barrier
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
+from tests.faults.rot import write_over
 from tests.integration.s3_single import DirectLink, StoreViews
 from tests.unit.catalog_samples import (
     ROOT,
@@ -211,9 +212,7 @@ def test_reads_that_wait_for_a_rotten_body_hold_no_reader_slot(tmp_path: Path) -
     """Scenario 47: with a slow member, the GETs of one object took all slots, and the node served nobody."""
     store, body = CatalogStore.create(tmp_path / "catalog", formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
-    with store.file.open("r+b") as file:
-        file.seek(store.file.read_bytes().index(body))
-        file.write(b"round")
+    write_over(store.file, body, b"round")
 
     def find_original(bad: BadRow) -> Awaitable[bytes]:
         return asyncio.sleep(0, bad.value.replace(b"round", b"sound"))
