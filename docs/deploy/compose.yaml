@@ -1,17 +1,25 @@
-# Three nodes on one machine, for trying it out: docker compose -f docs/deploy/compose.yaml up
-# For a real cluster run one node per machine; the settings are the same.
-# A fourth node gets SOS_JOIN and SOS_LISTEN in place of SOS_SEEDS.
+# Three nodes on one machine, for trying it out. For a real cluster run one node per machine; the settings are the same.
+#
+#   export COMPOSE_FILE=docs/deploy/compose.yaml SOS_CLUSTER_KEY=$(openssl rand -hex 16)    # keep that key
+#   docker compose up --detach --wait                    # S3 at http://127.0.0.1:9000, 9001 and 9002
+#   docker compose exec n1 cat /var/lib/sos/root-keys    # for your client
+#   docker compose exec n1 sos doctor                    # what changes something needs --data /var/lib/sos
+#
+# A fourth node gets SOS_JOIN in place of SOS_SEEDS, and its own name in SOS_LISTEN.
 x-node: &node
   build:
     context: ../..
     dockerfile: docs/deploy/Dockerfile
-  restart: on-failure
+  restart: unless-stopped # on-failure would leave the nodes down after a restart of the machine
+  logging: {driver: local} # a line for each request: the default driver keeps them until the disk is full
   stop_grace_period: 20s
   environment: &environment
     SOS_CLUSTER_KEY: ${SOS_CLUSTER_KEY:?set SOS_CLUSTER_KEY to a secret of your own}
     SOS_ROOT_ACCESS_KEY: ${SOS_ROOT_ACCESS_KEY:-}
     SOS_ROOT_SECRET_KEY: ${SOS_ROOT_SECRET_KEY:-}
     SOS_SEEDS: n1=n1:7000,n2=n2:7000,n3=n3:7000
+    # A container may get another address while it runs.
+    SOS_LISTEN: 0.0.0.0:7000
     SOS_S3: 0.0.0.0:9000
     SOS_ADMIN: 127.0.0.1:9400
   healthcheck:
@@ -24,17 +32,17 @@ services:
   n1:
     <<: *node
     environment: {<<: *environment, SOS_NAME: n1}
-    ports: ["9000:9000"]
+    ports: ["127.0.0.1:9000:9000"]
     volumes: ["n1:/var/lib/sos"]
   n2:
     <<: *node
     environment: {<<: *environment, SOS_NAME: n2}
-    ports: ["9001:9000"]
+    ports: ["127.0.0.1:9001:9000"]
     volumes: ["n2:/var/lib/sos"]
   n3:
     <<: *node
     environment: {<<: *environment, SOS_NAME: n3}
-    ports: ["9002:9000"]
+    ports: ["127.0.0.1:9002:9000"]
     volumes: ["n3:/var/lib/sos"]
 
 volumes:

@@ -147,7 +147,8 @@ def _at(row: dict[str, Any]) -> str:
     if row.get("reads") == "catalog":
         return f"{row['name']} reads its catalog"
     if row.get("reads") == "nothing":
-        return f"{row['name']} waits for {row.get('unrepaired', 0)} repairs"
+        left = row.get("unrepaired", 0)
+        return f"{row['name']} waits for repairs: {left}" if left else f"{row['name']} has read all"
     return f"{row['name']} {share}{pace}, {row.get('found', 0)} bad"
 
 

@@ -79,7 +79,8 @@ class Reach:
         """One for each member that does not answer."""
         return [
             f"the leader cannot reach the blob port of {one.name}, {one.blob_address} ({probe.trouble}): open that port, "
-            "unless it is the leader that lacks descriptors or memory; until then that member gets no body above 16 KiB"
+            f"or restart {one.name} if its machine got another address, unless it is the leader that lacks descriptors or memory; "
+            "until then that member gets no body above 16 KiB"
             for one, probe in self._of_members.items()
             if probe.failures >= _FAILURES_MIN
         ]

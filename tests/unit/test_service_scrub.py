@@ -341,7 +341,7 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
         await running
         return values
 
-    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for 1 repairs"
+    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for repairs: 1"
 
 
 def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:

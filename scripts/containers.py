@@ -1,0 +1,44 @@
+"""Run docs/deploy/compose.yaml under Docker: containers are killed, swap addresses, lose volumes and are made anew.
+
+    python3 scripts/containers.py
+
+Needs `docker compose`, the base image of docs/deploy/Dockerfile, and the ports 9000 to 9002. Makes a project of its own and
+removes it. Ends with 0 if after each step every node had all that was acknowledged, and `sos doctor` no complaint.
+"""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+
+from _environment import ROOT, run_inside, say
+
+
+def main() -> int:
+    argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    ).parse_args()
+    run_inside("dev")
+    sys.path.insert(0, str(ROOT))
+    from tests.chaos.containers import Project, live_through
+
+    project = Project(say)
+    try:
+        project.compose("ps")
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        say("this needs `docker compose`, and an engine that answers this user")
+        return 2
+    say("building the image and starting three containers")
+    try:
+        live_through(project)
+    except subprocess.CalledProcessError as error:
+        say(f"{' '.join(error.cmd)} failed:\n{error.stdout}{error.stderr}")
+        return 1
+    finally:
+        project.compose("down", "--volumes", "--rmi", "local")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

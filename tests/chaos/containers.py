@@ -1,0 +1,130 @@
+"""docs/deploy/compose.yaml under a real Docker engine, and what happens to containers; run by ``scripts/containers.py``."""
+
+from __future__ import annotations
+
+import os
+import random
+import secrets
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import boto3
+from botocore.config import Config
+
+from sos.limits import KIB, MIB
+
+_FILE = Path(__file__).parents[2] / "docs" / "deploy" / "compose.yaml"
+_PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}
+_BUCKET = "containers"
+_SIZES = (100, 70 * KIB, 3 * MIB)
+_COMMAND_S_MAX = 600  # the first one builds the image
+_WELL_S_MAX = 90
+
+
+class Project:
+    """Three containers, and what they have acknowledged. Raises, everywhere: CalledProcessError, AssertionError."""
+
+    def __init__(self, say: Callable[[str], None]) -> None:
+        self.say = say
+        self._name = f"sos-{secrets.token_hex(4)}"
+        self._keys = {
+            "SOS_CLUSTER_KEY": secrets.token_hex(16),
+            "SOS_ROOT_ACCESS_KEY": "containers",
+            "SOS_ROOT_SECRET_KEY": secrets.token_hex(16),
+        }
+        self._stored: dict[str, bytes] = {}
+
+    def docker(self, *arguments: str) -> str:
+        return subprocess.run(
+            ["docker", *arguments],
+            env=os.environ | self._keys,
+            capture_output=True,
+            text=True,
+            timeout=_COMMAND_S_MAX,
+            check=True,
+        ).stdout.strip()
+
+    def compose(self, *arguments: str) -> str:
+        return self.docker("compose", "-p", self._name, "-f", str(_FILE), *arguments)
+
+    def wipe(self, *nodes: str) -> None:
+        self.compose("rm", "--stop", "--force", *nodes)
+        self.docker("volume", "rm", *(f"{self._name}_{node}" for node in nodes))
+
+    def swap_addresses(self, one: str, other: str) -> None:
+        """Of two containers that go on running."""
+        network = f"{self._name}_default"
+        containers = {node: self.compose("ps", "--quiet", node) for node in (one, other)}
+        before = sorted(containers, key=self._address)
+        first = self._address(before[0])
+        for container in containers.values():
+            self.docker("network", "disconnect", network, container)
+        for node in reversed(before):  # the lowest free address is given first
+            self.docker("network", "connect", "--alias", node, network, containers[node])
+        assert self._address(before[0]) != first, "the engine gave the same addresses again"
+
+    def _address(self, node: str) -> str:
+        fields = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
+        return self.docker("inspect", "--format", fields, self.compose("ps", "--quiet", node))
+
+    def judge(self, step: str) -> None:
+        """Write through each node and read everything, then wait until no node has a complaint."""
+        started = time.monotonic()
+        self.compose("up", "--detach", "--wait")
+        for node, port in _PORTS.items():
+            client = boto3.client(
+                "s3",
+                endpoint_url=f"http://127.0.0.1:{port}",
+                aws_access_key_id=self._keys["SOS_ROOT_ACCESS_KEY"],
+                aws_secret_access_key=self._keys["SOS_ROOT_SECRET_KEY"],
+                region_name="us-east-1",
+                config=Config(retries={"mode": "standard", "total_max_attempts": 8}),
+            )
+            if not self._stored:
+                client.create_bucket(Bucket=_BUCKET)
+            for size in _SIZES:
+                key, body = f"{step}/{node}/{size}", random.randbytes(size)
+                client.put_object(Bucket=_BUCKET, Key=key, Body=body)
+                self._stored[key] = body
+            for key, body in self._stored.items():
+                assert client.get_object(Bucket=_BUCKET, Key=key)["Body"].read() == body, key
+        for node in _PORTS:
+            self._until_well(node)
+        self.say(
+            f"{step}: {len(self._stored)} objects kept, well in {time.monotonic() - started:.0f} s"
+        )
+
+    def _until_well(self, node: str) -> None:
+        end = time.monotonic() + _WELL_S_MAX
+        while True:  # each question takes about a second
+            try:
+                self.compose("exec", "-T", node, "sos", "doctor")
+            except subprocess.CalledProcessError:
+                if time.monotonic() > end:
+                    raise
+            else:
+                return
+
+
+def live_through(project: Project) -> None:
+    """Leaves the containers stopped."""
+    project.judge("built and started")
+    project.compose("kill")
+    project.judge("all killed")
+    project.swap_addresses("n2", "n3")
+    project.judge("addresses swapped")
+    project.wipe("n3")
+    project.judge("a volume lost")
+    project.compose("down")
+    project.judge("made anew")
+    project.wipe("n2", "n3")
+    project.compose("stop", "n1")
+    project.compose("run", "--rm", "n1", "recover", "/var/lib/sos", "--only", "n1", "--yes")
+    project.judge("two volumes lost, recovered")
+    project.compose("stop")
+    codes = project.compose("ps", "--all", "--format", "{{.ExitCode}}").split()
+    assert codes == ["0"] * len(_PORTS), codes
+    for node in _PORTS:
+        project.say(project.compose("run", "--rm", node, "verify", "/var/lib/sos"))
