@@ -72,7 +72,7 @@ class S3App:
         tls_bytes_max: int = GIB,
     ) -> None:
         """``tls_bytes_max``: for what TLS reads ahead of all bodies."""
-        self._tls_bytes_left = tls_bytes_max
+        self._tls_bytes_max = self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
         self._gate: Gate | None = None
@@ -214,14 +214,15 @@ class S3App:
             seen.cors = await self._cors.cors_headers(head, target)
             if target.kind is Kind.PREFLIGHT:
                 return await self._cors.preflight(head, target)
-        if target.kind is Kind.POST_OBJECT and self._forms is not None:
-            return await self._forms.post(head, target, body, connection)
+        forms = self._forms if target.kind is Kind.POST_OBJECT else None
         # Counted before anything is waited for: TLS reads on meanwhile.
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
-        if ahead_bytes > self._tls_bytes_left:
+        if not self._has_tls_room(ahead_bytes, is_form=forms is not None):
             raise SlowDown(message="No memory is left for another upload.", close=True)
         self._tls_bytes_left -= ahead_bytes
         try:
+            if forms is not None:
+                return await forms.post(head, target, body, connection)
             verified, key = await self._gate.admit(head, target.bucket)
             return await self._dispatch(
                 Exchange(
@@ -237,6 +238,12 @@ class S3App:
             )
         finally:
             self._tls_bytes_left += ahead_bytes
+
+    def _has_tls_room(self, ahead_bytes: int, *, is_form: bool) -> bool:
+        """Forms leave half: one is read before it has proved anything, so strangers could take all."""
+        if is_form and ahead_bytes and self._tls_bytes_left <= self._tls_bytes_max // 2:
+            return False
+        return ahead_bytes <= self._tls_bytes_left
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
         document = render_error(

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -251,3 +252,36 @@ def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_r
             assert client.recv(100).startswith((b"HTTP/1.1 40", b"HTTP/1.1 503"))
 
         assert _peak_bytes(node) - before < 100 * 128 * KIB
+
+
+def test_forms_over_tls_are_counted_from_their_heads_and_leave_room_for_uploads(
+    tmp_path: Path,
+) -> None:
+    """Scenario 45: 400 without a key took 360 MiB. Nobody knows whose a form is before its fields have come."""
+    flags, trust = _tls(tmp_path)
+    form = (
+        b"POST /bucket HTTP/1.1\r\nHost: h\r\nContent-Type: multipart/form-data; boundary=b\r\n"
+        b"Content-Length: 8000000\r\nExpect: 100-continue\r\n\r\n"
+    )
+    with ExitStack() as stack:
+        cluster = stack.enter_context(
+            Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
+        )
+        cluster.start()
+        (node,) = cluster.nodes
+
+        def begin(head: bytes) -> bytes:
+            client = trust.wrap_socket(_connect(node), server_hostname=node.host)
+            stack.enter_context(client).sendall(head)
+            return client.recv(100).split()[1]
+
+        put_head = partial(
+            signed_head, ROOT, method="PUT", host=f"{node.host}:{node.s3_port}",
+            payload="UNSIGNED-PAYLOAD",
+        )  # fmt: skip
+        assert begin(put_head(path="/bucket", content_length=0)) == b"200"
+
+        assert [begin(form) for _ in range(18)] == [b"100"] * 8 + [b"503"] * 10
+
+        expects = (("expect", "100-continue"),)
+        assert begin(put_head(path="/bucket/k", content_length=8 * MIB, headers=expects)) == b"100"
