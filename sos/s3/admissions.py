@@ -44,6 +44,7 @@ class Admissions:
             raise AccessDenied
         if not proof:
             _check_anonymous(operation)
+        client.note_admitted()
         if isinstance(operation, _OF_ACCOUNT):
             ADMISSION.set(None)  # about the buckets of the account itself
         else:

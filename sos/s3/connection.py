@@ -66,6 +66,7 @@ class Connection(asyncio.Protocol):
         "_writable",
         "deadline",
         "handler",
+        "is_stranger",
         "loop",
     )
 
@@ -78,6 +79,7 @@ class Connection(asyncio.Protocol):
         self.handler = handler
         self.loop = loop
         self.deadline: float | None = None  # read by the server's sweep
+        self.is_stranger = True
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
         self._task: asyncio.Task[None] | None = None
@@ -184,6 +186,10 @@ class Connection(asyncio.Protocol):
     @property
     def is_lost(self) -> bool:
         return self._lost
+
+    def note_admitted(self) -> None:
+        """A request has passed the gate: this connection gives way to no newcomer."""
+        self.is_stranger = False
 
     def close_after_answer(self) -> None:
         """The answer that is about to be written is the last one on this connection."""

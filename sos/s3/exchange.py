@@ -59,6 +59,10 @@ class Client(Protocol):
         """As in ``1.3``; empty without TLS."""
         ...
 
+    def note_admitted(self) -> None:
+        """A request of its has passed the gate: it is no stranger any more."""
+        ...
+
 
 class Exchange(NamedTuple):
     """One request whose sender is known, or is known to be nobody. Only the gate makes one, so no handler is reached

@@ -118,7 +118,7 @@ class HttpServer:
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
-        self._connections: set[Connection] = set()
+        self._connections: dict[Connection, None] = {}  # the oldest first
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
@@ -201,7 +201,7 @@ class HttpServer:
         loop = asyncio.get_running_loop()
         now = loop.time()
         if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
-            if not self._are_too_costly(count):
+            if not self._lacks_memory(count) and (not self._is_tls_full() or self._stranger()):
                 return _Client(self._handler, loop, self._remember, self._forget)
         elif now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
@@ -209,26 +209,34 @@ class HttpServer:
         self._on_refused()
         return _Refusal(self._refused)
 
-    def _are_too_costly(self, connections: int) -> bool:
+    def _lacks_memory(self, connections: int) -> bool:
         # Asked also of few: the question collects garbage, if need be.
-        return (self._is_memory_short() and connections >= _CLIENTS_MIN) or self._is_tls_full()
+        return self._is_memory_short() and connections >= _CLIENTS_MIN
 
     def _is_tls_full(self) -> bool:
         """Handshakes do not count: they can begin no request, and a stranger would hold a place by saying nothing."""
         return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
 
+    def _stranger(self) -> Connection | None:
+        """Who gives way when all places with TLS are taken: a client is admitted long before it is the oldest."""
+        return next((one for one in self._connections if one.is_stranger), None)
+
     def _remember(self, connection: Connection) -> _Refusal | None:
-        if self._is_tls_full():  # since its handshake began
-            self._on_refused()
-            return _Refusal(self._refused)
-        self._connections.add(connection)
+        if self._is_tls_full():
+            stranger = self._stranger()
+            if stranger is None:  # since its handshake began
+                self._on_refused()
+                return _Refusal(self._refused)
+            del self._connections[stranger]  # it tells of its end only in the next turn
+            stranger.abort()
+        self._connections[connection] = None
         self._idle.clear()
         if self._is_draining:
             connection.start_draining()
         return None
 
     def _forget(self, connection: Connection) -> None:
-        self._connections.discard(connection)
+        self._connections.pop(connection, None)
         if not self._connections:
             self._idle.set()
 
@@ -242,7 +250,7 @@ class HttpServer:
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
         # TLS keeps the buffers of the largest body that came; a client whose pool lost a connection makes another one.
-        is_short = self._are_too_costly(len(self._connections))
+        is_short = self._lacks_memory(len(self._connections)) or self._is_tls_full()
         resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
         for connection in resting[:_SWEPT_MAX]:
             connection.abort()

@@ -285,3 +285,33 @@ def test_forms_over_tls_are_counted_from_their_heads_and_leave_room_for_uploads(
 
         expects = (("expect", "100-continue"),)
         assert begin(put_head(path="/bucket/k", content_length=8 * MIB, headers=expects)) == b"100"
+
+
+def test_strangers_with_tls_give_way_to_newcomers(tmp_path: Path) -> None:
+    """Scenario 44: with one byte each they held all places, and came back as soon as their 10 s were over."""
+    flags, trust = _tls(tmp_path)
+    with ExitStack() as stack:
+        cluster = stack.enter_context(
+            Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
+        )
+        cluster.start()
+        (node,) = cluster.nodes
+        put_head = partial(
+            signed_head, ROOT, method="PUT", host=f"{node.host}:{node.s3_port}",
+            payload="UNSIGNED-PAYLOAD",
+        )  # fmt: skip
+
+        def send(data: bytes) -> ssl.SSLSocket:
+            client = trust.wrap_socket(_connect(node), server_hostname=node.host)
+            stack.enter_context(client).sendall(data)
+            return client
+
+        oldest = send(put_head(path="/bucket", content_length=0))
+        assert oldest.recv(4 * KIB).startswith(b"HTTP/1.1 200")
+        oldest.sendall(put_head(path="/bucket/k", content_length=1))
+        for _ in range(255):
+            send(b"G")
+
+        assert send(put_head(path="/bucket/k", content_length=0)).recv(100).split()[1] == b"200"
+        oldest.sendall(b"a")
+        assert oldest.recv(100).split()[1] == b"200"

@@ -56,6 +56,9 @@ class Someone:
     tls_version = ""
     owner_id = "0a" * 32
 
+    def note_admitted(self) -> None:
+        pass
+
     @property
     def facts(self) -> Someone:
         return self

@@ -46,6 +46,7 @@ class Handler:
         self.connection.connection_made(transport)
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
+        connection.note_admitted()
         plan = BodyPlan(
             payload=Payload(mode=PayloadMode.UNSIGNED, text=PayloadMode.UNSIGNED.value),
             digests=DigestPlan(ChecksumAlgorithm.CRC32),
@@ -192,13 +193,17 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_pat
     trust = ssl.create_default_context(cafile=certificate)
 
     async def scenario() -> None:
-        server = HttpServer(Handler(), tls_bytes_max=2 * 128 * KIB)
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=2 * 128 * KIB)
         listener = socket.create_server(("127.0.0.1", 0))
         await server.listen(listener, tls_context(certificate, key))
         clients = []
-        for _ in range(3):
+        for _ in range(2):
             clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=trust))
-            clients[-1][1].write(b"PUT /")
+            clients[-1][1].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\naPUT /")
+            await asyncio.wait_for(handler.bodies.get(), 10)
+
+        clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=trust))
 
         assert await asyncio.wait_for(clients[-1][0].read(12), 10) == b"HTTP/1.1 503"
         assert len(server.connections()) == 2
