@@ -901,6 +901,27 @@ def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
         assert store.reading_processes() == {other.pid}
 
 
+def test_a_gateway_that_spins_is_killed_but_much_later() -> None:
+    """Scenario 93: it held up the jobs of its node for good. One that is only overloaded gives a sign now and then."""
+    stopped = StoppedReaders(os.getpid(), looks_max=2)
+    with subprocess.Popen(
+        [sys.executable, "-c", "print(flush=True)\nwhile True: pass"], stdout=subprocess.PIPE
+    ) as spinning:
+        try:
+            assert spinning.stdout is not None
+            spinning.stdout.readline()
+            for silent in [{spinning.pid}] * 19 + [set()] + [{spinning.pid}] * 19:
+                stopped.look(set(), silent)
+            with pytest.raises(subprocess.TimeoutExpired):
+                spinning.wait(0.05)
+
+            stopped.look(set(), {spinning.pid})
+
+            assert spinning.wait(5) == -signal.SIGKILL
+        finally:
+            spinning.kill()
+
+
 @pytest.mark.parametrize(
     ("raised", "expected"),
     [
