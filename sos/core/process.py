@@ -7,6 +7,7 @@ import os
 import signal
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -36,6 +37,7 @@ from sos.errors import (
     Corruption,
     FatalStop,
     MajorityForgot,
+    Shortage,
     StartRefused,
     is_shortage,
 )
@@ -325,13 +327,15 @@ class CoreProcess:
         listed = self._listed
         if self._member is not None:
             listed = {NodeId(member.node) for member in self._member.raft.members.members}
-        returning.note_damage(
-            self._config,
-            disk=self._disk,
-            identity=self._directory.identity,
-            listed=listed,
-            why=why,
-        )
+        # Then the node stays down: a start might not see this damage, and serve on it.
+        with suppress(Shortage):
+            returning.note_damage(
+                self._config,
+                disk=self._disk,
+                identity=self._directory.identity,
+                listed=listed,
+                why=why,
+            )
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """A callback or task failed. Raft wraps its disk errors; other OSErrors are those of sockets."""

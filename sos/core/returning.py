@@ -20,7 +20,7 @@ from sos.clock import Clock, IdSource
 from sos.config import Config
 from sos.core.only_member import OnlyMember
 from sos.disk import Disk
-from sos.errors import EXIT_DAMAGE, REJOIN_ADVICE, FatalStop, StartRefused
+from sos.errors import EXIT_DAMAGE, REJOIN_ADVICE, FatalStop, Shortage, StartRefused, is_shortage
 from sos.raft import quarantine
 from sos.raft.boots import PeerBoots
 from sos.raft.identity import (
@@ -141,7 +141,7 @@ def note_damage(
 ) -> bool:
     """Make the next start come back as a wiped member; False: nobody could heal it, or nothing can be written.
 
-    ``listed``: the members as the catalog or the log knows them, None if neither can be asked.
+    ``listed``: the members as the catalog or the log knows them, None if neither can be asked. Raises: Shortage.
     """
     if OnlyMember(disk, config.node.data).is_marked:
         return False
@@ -155,6 +155,8 @@ def note_damage(
         quarantine.leave_note(disk, config.node.data, note)
     except (OSError, FatalStop) as error:
         log.error("core.note_failed", why=str(error))
+        if is_shortage(error):
+            raise Shortage(f"damage could not be noted: {error}") from error
         return False
     return True
 

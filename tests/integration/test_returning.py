@@ -362,7 +362,13 @@ def test_members_that_are_all_damaged_keep_what_they_have(cluster: Cluster) -> N
 
 
 @needs("strace")
-def test_no_memory_while_damage_is_noted_is_a_shortage(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("name", "calls", "error"),
+    [("only-member", "%%stat", "ENOMEM"), ("damaged.tmp", "openat", "EMFILE")],
+)
+def test_no_memory_while_damage_is_noted_is_a_shortage(
+    tmp_path: Path, name: str, calls: str, error: str
+) -> None:
     """It was a traceback. Not 76, after which nobody starts the node: the next start finds the damage again."""
     with Cluster(tmp_path, count=1) as cluster:
         (node,) = cluster.nodes
@@ -373,8 +379,8 @@ def test_no_memory_while_damage_is_noted_is_a_shortage(tmp_path: Path) -> None:
         )
         shutil.rmtree(node.data / "journal")
         del cluster.variables["SOS_ROOT_ACCESS_KEY"], cluster.variables["SOS_ROOT_SECRET_KEY"]
-        tracer = ("strace", "-f", "-qq", "--seccomp-bpf", "-o", os.devnull, "-e", "trace=%%stat")
-        fault = ("-P", str(node.data / "only-member"), "-e", "inject=%%stat:error=ENOMEM")
+        tracer = ("strace", "-f", "-qq", "--seccomp-bpf", "-o", os.devnull, "-e", f"trace={calls}")
+        fault = ("-P", str(node.data / name), "-e", f"inject={calls}:error={error}")
 
         node.prefix = (*tracer, *fault)
         cluster.start_node(node)
