@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from sos.core.start import is_unused
 from sos.errors import EXIT_REMOVED, FatalStop, StartRefused
+from sos.raft.epochs import count_of
 from sos.raft.identity import DataDirectory, left_behind_words
 from sos.raft.journal import FileJournal
 from sos.raft.transport import NodeTransport
@@ -69,7 +70,7 @@ class LaterEpochs:
                 pass
             member.follow_list()
             if not self._transport.is_left_behind(epoch, by):
-                log.info("core.epoch.ignored", epoch=epoch, by=by)
+                log.info("core.epoch.ignored", epoch=count_of(epoch), by=by)
             elif member.contacts.is_listed or not is_unused(self._journal):
                 end_left_behind(self._directory, epoch, data=self._data, stop=self._stop)
             else:
@@ -81,4 +82,4 @@ class LaterEpochs:
         """No list ever named this node and it has no entry: it waits for whoever leads there."""
         self._directory.write_epoch(epoch)
         self._transport.set_identity(replace(self._transport.identity, epoch=epoch))
-        log.info("core.epoch.followed", epoch=epoch)
+        log.info("core.epoch.followed", epoch=count_of(epoch))

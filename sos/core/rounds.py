@@ -19,6 +19,7 @@ from sos.core.messages import NodeReport
 from sos.core.risk import Copies
 from sos.core.stopped import StoppedReaders
 from sos.errors import FatalStop, OutcomeUnknown, Unavailable
+from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 from sos.telemetry import log
 
@@ -193,7 +194,7 @@ class Rounds:
                 return
             log.warning("core.recovered.ids_may_repeat", why="a survivor is of an older release")
         nodes = [member.node for member in survivors.members]
-        log.warning("core.recovered", members=nodes, epoch=survivors.epoch)
+        log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
         node.raft.propose(encode_members(survivors), lambda _: None)
 
     def each_second(self) -> None:

@@ -89,6 +89,7 @@ def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
             assert cluster.stop_node(node) == 0
         _goes_on_alone(cluster, first)
         put_ok(first, "k", b"after")
+        assert '"epoch": 1}' in first.log_path.read_text()  # the number that the command printed
 
         for node in others:
             cluster.start_node(node)
