@@ -112,9 +112,10 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     if node not in situation.connected:
         return _stuck(_why_away(member, situation))
     owed = situation.blobs_owed.get(node)
-    text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}"
+    but = _but(MemberList(members=(member,)), situation)
+    text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
     if owed is None:
-        text = f"{name} is a member; its blobs are compared, and it gets what it lacks"
+        text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return _working(text, eta_s=situation.eta_s.get(node))
     holders = [one for one, held in situation.held_alone.items() if held]
     if holders and owed == situation.unreachable_blobs:
@@ -294,10 +295,9 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
     owed = [situation.blobs_owed.get(node) for node in behind]
     names = _names(behind)
     etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
-    hindrances = situation.hindrances(rest)
     return _working(
         f"{names} {'gets' if len(behind) == 1 else 'get'} what only {member.name} and too few others hold"
-        + (f", but {hindrances}" if hindrances else ""),
+        + _but(rest, situation),
         Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
         {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
         max(etas, default=None),
@@ -460,6 +460,12 @@ def _no_majority(rest: MemberList, situation: Situation) -> str | None:
     if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
     return f"{situation.hindrances(rest)}, and {rest.majority} of {len(rest.members)} are needed"
+
+
+def _but(members: MemberList, situation: Situation) -> str:
+    """The end of a line about copies, if some of ``members`` can take none."""
+    hindrances = situation.hindrances(members)
+    return f", but {hindrances}" if hindrances else ""
 
 
 def _two_left(situation: Situation) -> str:

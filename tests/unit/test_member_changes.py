@@ -420,6 +420,23 @@ def test_who_leaves_does_not_wait_for_its_own_healing() -> None:
     assert _proposed(_remove("n3"), situation) == _list("n1", "n2")
 
 
+@pytest.mark.parametrize("owed", [{}, {_node("n4"): 0}, {_node("n4"): 6}])
+@pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")])
+def test_a_change_that_waits_for_room_on_the_new_member_says_so(
+    change: Change, owed: dict[NodeId, int]
+) -> None:
+    """P16: it gets nothing meanwhile, and only a person can make room."""
+    old, new = frozenset(map(_node, ("n1", "n2", "n3"))), frozenset({_node("n4")})
+    copying = _situation("n1", "n2", "n3", "n4", in_sync=old, blobs_owed=owed)
+
+    low = judge(change, replace(copying, disk_low=new)).answer
+    full = judge(change, replace(copying, disk_low=new, disk_full=new)).answer
+
+    assert low.step.endswith(", but the disk of n4 is nearly full")
+    assert full.step.endswith(", but the disk of n4 is full")
+    assert "disk" not in judge(change, replace(copying, disk_low=old)).answer.step
+
+
 def test_who_heals_is_let_in_however_full_its_disk_is() -> None:
     """Removals wait for that, and the cluster is then as it was before."""
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
