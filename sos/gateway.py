@@ -313,7 +313,7 @@ async def open_gateway(
     # A cluster of one has no peers and may have no key: a key that nobody knows admits nobody.
     key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
-    peers = PeerClient(identity, ids=edges.ids)
+    peers = PeerClient(identity, ids=edges.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
     elsewhere = Elsewhere(members=members, peers=peers, self_id=state.node)
     access = CatalogAccess(link, reader, courtesy=courtesy, find_original=elsewhere.find_original)

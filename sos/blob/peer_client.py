@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
@@ -103,8 +103,16 @@ class PutStream:
 class PeerClient:
     """All calls of one process to its peers."""
 
-    def __init__(self, identity: PeerIdentity, *, ids: IdSource | None = None) -> None:
+    def __init__(
+        self,
+        identity: PeerIdentity,
+        *,
+        ids: IdSource | None = None,
+        belongs: Callable[[NodeId], bool] = lambda _: True,
+    ) -> None:
+        """``belongs``: whether a node is still a member or a learner; no other is probed again."""
         self._identity = identity
+        self._belongs = belongs
         self._ids = ids or SystemIds()
         # The last used is used next; with the moment at which each was given back.
         self._idle: dict[NodeId, list[tuple[float, Connection]]] = {}
@@ -146,6 +154,8 @@ class PeerClient:
             try:
                 await self.ping(self._probed[node])
             except (PeerUnreachable, PeerRefused):
+                if not self._belongs(node):
+                    return
                 await asyncio.sleep(PEER_PING_S)
             else:
                 return

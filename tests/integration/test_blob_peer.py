@@ -1704,3 +1704,22 @@ def test_clients_end_their_probes(tmp_path: Path) -> None:
         assert not client.is_suspect(NodeId("n9@9"))
 
     run(tmp_path, 1, test)
+
+
+def test_nobody_probes_a_node_that_was_removed(tmp_path: Path) -> None:
+    """P18: it never answers, and who healed in its place logged a refusal every minute."""
+
+    async def test(made: list[Node]) -> None:
+        member, removed = NodeId("n8@8"), NodeId("n9@9")
+        client = PeerClient(made[0].identity, belongs=lambda node: node == member)
+        try:
+            client.suspect(PeerAddress(node=member, address="127.0.0.1:1"), down=True)
+            client.suspect(PeerAddress(node=removed, address=made[0].address.address), down=True)
+
+            await until(lambda: not client.is_suspect(removed))
+
+            assert client.is_suspect(member)
+        finally:
+            await client.close()
+
+    run(tmp_path, 1, test)
