@@ -28,7 +28,10 @@ _SILENT_S_MAX: Final = 20.0  # a node that restarts answers again within this
 _LEADERLESS_S_MAX: Final = 60.0  # an election takes a second, a node's start a few
 _WAIT_S: Final = 15  # a node that was started a moment before has connected by then
 _WAITING: Final = ("add", "replace")  # take --wait
-_INTERRUPTED: Final = "interrupted: the members are as far as the last step that was shown; the same command goes on from there"
+_INTERRUPTED: Final = (
+    "interrupted: what was done stays, and a member that `sos member list` shows as leaving still leaves; "
+    "the same command goes on from there"
+)
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.catalog.model import NodeId
 from sos.clock import Clock
-from sos.core.admission import Situation, Step, Wait
+from sos.core.admission import ProposeList, Situation, Step, Wait
 from sos.core.change_rules import judge, leaving_of, member_of
 from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
 from sos.core.places import follow
@@ -51,6 +51,8 @@ class Changes:
         """
         change = self._wanted(situation)
         step = None if change is None else judge(change, situation).step
+        if _marks(step, situation) and self._clock.monotonic() - self._asked_at > _LET_GO_S:
+            step = None  # its command may have been interrupted, and a mark is carried through
         return (follow(situation) or step) if step is None or isinstance(step, Wait) else step
 
     def learners(self, situation: Situation) -> frozenset[NodeId]:
@@ -114,3 +116,10 @@ class Changes:
         lapse_s = _LET_GO_S if is_stuck else _LAPSE_S
         lapses = f"; it lapses {lapse_s:.0f} s after its command ended" if leaving is None else ""
         return f"a change is under way: {current}{lapses}"
+
+
+def _marks(step: Step | None, situation: Situation) -> bool:
+    """Whether a removal begins with ``step``."""
+    if not isinstance(step, ProposeList) or leaving_of(situation) is not None:
+        return False
+    return any(member.leaving for member in step.members.members)

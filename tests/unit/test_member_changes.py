@@ -823,6 +823,21 @@ def test_the_mark_carries_a_removal_through() -> None:
     assert step.members == _list("n1", "n2", "n3")
 
 
+@pytest.mark.parametrize("change", [_remove("n3"), _replace("n3", "n4")], ids=str)
+def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> None:
+    """P16: what it had waited for came seconds after Ctrl-C, and the member went."""
+    clock = _Clock()
+    changes = Changes(clock=clock)
+    ready = _situation("n1", "n2", "n3", "n4")
+    assert changes.ask(change, replace(ready, look=Look(is_due=True))).state is ChangeState.WORKING
+
+    clock.now = 3.0
+
+    assert changes.next_step(ready) is None
+    changes.ask(change, ready)
+    assert isinstance(changes.next_step(ready), ProposeList)
+
+
 def test_a_removal_that_is_asked_for_is_not_taken_back() -> None:
     """One person waits for it: another one hears that."""
     clock = _Clock()
