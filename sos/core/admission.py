@@ -41,12 +41,14 @@ class Look:
     """The last look at those who stay after a removal (``core.last_look``); by default it is over, and nothing is in the way.
 
     ``read_mib``, ``eta_s``: while the last member reads its replicas. ``trouble``: why it could not read all.
+    ``unrepaired``: bad ones that it waits for, once it has read all.
     """
 
     is_due: bool = False
     read_mib: int | None = None
     eta_s: float | None = None
     trouble: str | None = None
+    unrepaired: int = 0
 
 
 @value()

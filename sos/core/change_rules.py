@@ -202,6 +202,11 @@ def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdi
     if look.is_due:
         text = f"the copies of {names} are looked through before {member.name} leaves"
         return _working(text, Wait(reason=text, looks_at=frozenset(staying)))
+    if look.unrepaired:
+        text = (
+            f"{names} makes its bad copies again before {member.name} leaves{_but(rest, situation)}"
+        )
+        return _working(text, Wait(reason=text), {"bad copies": look.unrepaired})
     if look.read_mib is not None:
         text = (
             f"{names} reads all its copies before {member.name} leaves: they will be the only ones"

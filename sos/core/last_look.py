@@ -49,6 +49,8 @@ class LastLook:
         if not self._is_alone:
             return Look(is_due=not self._attempts)
         scrub = self._scrubs.own()
+        if not scrub["is_done"] and scrub.get("reads") == "nothing":
+            return Look(read_mib=scrub["last_bytes"] // MIB, unrepaired=scrub["unrepaired"])
         if not scrub["is_done"]:
             return Look(read_mib=scrub.get("bytes_done", 0) // MIB, eta_s=scrub.get("eta_s"))
         if scrub["error"] is not None:

@@ -8,8 +8,13 @@ from typing import Any
 from sos.catalog.model import NodeId
 from sos.cli.scrub import _problems
 from sos.clock import ManualClock
+from sos.core.admission import Look
+from sos.core.catchup import CatchUp
+from sos.core.last_look import LastLook
 from sos.core.messages import AppKind, decode_app
 from sos.core.scrubs import Scrubs
+from sos.limits import MIB
+from sos.raft.members import MemberList
 
 N1, N2, N3 = (NodeId(f"n{n}@000000000000000{n}") for n in (1, 2, 3))
 Ended = Callable[[bool, dict[str, Any]], None]
@@ -160,3 +165,20 @@ def test_the_state_is_told_when_it_changes_and_now_and_then() -> None:
     bed.clock.advance(2.5)
     bed.scrubs.update()
     assert len(bed.sent) == told + 2
+
+
+def test_the_last_look_tells_of_repairs_once_all_is_read() -> None:
+    """It said "MiB read 0" for as long as they took."""
+    bed = Bed()
+    catch_up = CatchUp(clock=bed.clock, start_job=bed.start, cancel_job=lambda _: None)
+    look, members = LastLook(catch_up, bed.scrubs), MemberList(members=())
+    look.state("n2", members)
+    look.begin({N1})
+    reading = {"reads": "blobs", "bytes_done": 7 * MIB, "unrepaired": 3}
+    bed.scrubs.progress(len(bed.jobs), reading)
+    assert look.state("n2", members) == Look(read_mib=7)
+
+    read = {"reads": "nothing", "bytes_done": 0, "last_bytes": 9 * MIB, "unrepaired": 3}
+    bed.scrubs.progress(len(bed.jobs), read)
+
+    assert look.state("n2", members) == Look(read_mib=9, unrepaired=3)

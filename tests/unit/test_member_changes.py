@@ -243,6 +243,17 @@ def test_nobody_leaves_a_last_member_that_cannot_read_its_copies() -> None:
     assert "no memory" in verdict.answer.reason
 
 
+def test_a_last_member_that_has_no_room_for_its_repairs_is_named() -> None:
+    """P16: they wait for a person."""
+    look, low = Look(read_mib=7, unrepaired=3), frozenset({_node("n1")})
+
+    verdict = judge(_remove("n2"), _situation("n1", "n2", look=look, disk_low=low))
+
+    assert isinstance(verdict.step, Wait)
+    assert verdict.answer.step.endswith("before n2 leaves, but the disk of n1 is nearly full")
+    assert verdict.answer.progress == {"bad copies": 3}
+
+
 def test_the_last_look_is_also_for_who_is_away_and_for_who_became_the_last_one() -> None:
     """Decision 104: a member that only reboots has its copies still; and a third one may go after the mark."""
     due, whole = Look(is_due=True), frozenset({_node("n1")})
