@@ -66,7 +66,6 @@ class Connection(asyncio.Protocol):
         "_writable",
         "deadline",
         "handler",
-        "is_stranger",
         "loop",
     )
 
@@ -79,7 +78,6 @@ class Connection(asyncio.Protocol):
         self.handler = handler
         self.loop = loop
         self.deadline: float | None = None  # read by the server's sweep
-        self.is_stranger = True
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
         self._task: asyncio.Task[None] | None = None
@@ -188,8 +186,7 @@ class Connection(asyncio.Protocol):
         return self._lost
 
     def note_admitted(self) -> None:
-        """A request has passed the gate: this connection gives way to no newcomer."""
-        self.is_stranger = False
+        """A request has passed the gate: of interest to a server that makes strangers give way."""
 
     def close_after_answer(self) -> None:
         """The answer that is about to be written is the last one on this connection."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
@@ -32,6 +32,9 @@ _CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
 _TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
+# Every client is a stranger at first. They give way only while they hold over one place in four: were they fewer,
+# each newcomer would push out the one before it, and none be served.
+_STRANGERS_SHARE: Final = 4
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
 
@@ -42,17 +45,22 @@ class _Client(Connection):
     ``on_open`` may give a refusal, which takes its place.
     """
 
-    __slots__ = ("_on_open",)
+    __slots__ = ("_on_admitted", "_on_open")
 
     def __init__(
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
         on_open: Callable[[Connection], _Refusal | None],
+        on_admitted: Callable[[Connection], None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
         self._on_open = on_open
+        self._on_admitted = on_admitted
+
+    def note_admitted(self) -> None:
+        self._on_admitted(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         refusal = self._on_open(self)
@@ -118,7 +126,9 @@ class HttpServer:
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
-        self._connections: dict[Connection, None] = {}  # the oldest first
+        self._connections: set[Connection] = set()
+        # Those of which no request has passed the gate, the oldest first.
+        self._strangers: OrderedDict[Connection, None] = OrderedDict()
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
@@ -201,8 +211,9 @@ class HttpServer:
         loop = asyncio.get_running_loop()
         now = loop.time()
         if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
-            if not self._lacks_memory(count) and (not self._is_tls_full() or self._stranger()):
-                return _Client(self._handler, loop, self._remember, self._forget)
+            has_place = not self._is_tls_full() or self._are_strangers_many()
+            if not self._lacks_memory(count) and has_place:
+                return _Client(self._handler, loop, self._remember, self._trust, self._forget)
         elif now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=count, descriptors_max=descriptors_max())
@@ -217,26 +228,35 @@ class HttpServer:
         """Handshakes do not count: they can begin no request, and a stranger would hold a place by saying nothing."""
         return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
 
-    def _stranger(self) -> Connection | None:
-        """Who gives way when all places with TLS are taken: a client is admitted long before it is the oldest."""
-        return next((one for one in self._connections if one.is_stranger), None)
+    def _are_strangers_many(self) -> bool:
+        return len(self._strangers) * _STRANGERS_SHARE > len(self._connections)
+
+    def _make_way(self) -> bool:
+        """Cut the oldest stranger off, if they are many; whether a place is free by that."""
+        if not self._are_strangers_many():
+            return False
+        stranger, _ = self._strangers.popitem(last=False)
+        self._connections.remove(stranger)  # it tells of its end only in the next turn
+        stranger.abort()
+        return True
 
     def _remember(self, connection: Connection) -> _Refusal | None:
-        if self._is_tls_full():
-            stranger = self._stranger()
-            if stranger is None:  # since its handshake began
-                self._on_refused()
-                return _Refusal(self._refused)
-            del self._connections[stranger]  # it tells of its end only in the next turn
-            stranger.abort()
-        self._connections[connection] = None
+        if self._is_tls_full() and not self._make_way():  # since its handshake began
+            self._on_refused()
+            return _Refusal(self._refused)
+        self._connections.add(connection)
+        self._strangers[connection] = None
         self._idle.clear()
         if self._is_draining:
             connection.start_draining()
         return None
 
+    def _trust(self, connection: Connection) -> None:
+        self._strangers.pop(connection, None)
+
     def _forget(self, connection: Connection) -> None:
-        self._connections.pop(connection, None)
+        self._connections.discard(connection)
+        self._strangers.pop(connection, None)
         if not self._connections:
             self._idle.set()
 

@@ -9,6 +9,7 @@ import gzip
 import socket
 import ssl
 from concurrent.futures import Executor
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -208,6 +209,38 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_pat
         assert await asyncio.wait_for(clients[-1][0].read(12), 10) == b"HTTP/1.1 503"
         assert len(server.connections()) == 2
         for _, writer in clients:
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_newcomers_do_not_push_each_other_out_of_the_last_places(tmp_path: Path) -> None:
+    """Scenario 45: each was cut off by the next before it had asked, and of 300 only the last four were served."""
+    certificate, key = map(str, make_certificate(tmp_path))
+    trust = ssl.create_default_context(cafile=certificate)
+    upload = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def scenario() -> None:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=5 * 128 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls_context(certificate, key))
+        connect = partial(asyncio.open_connection, *listener.getsockname(), ssl=trust)
+        clients = []
+        async with asyncio.timeout(10):
+            for _ in range(4):
+                clients.append((await connect())[1])
+                clients[-1].write(upload + b"PUT /")  # so it does not rest
+                await handler.bodies.get()
+            _, first = await connect()
+
+            told, second = await connect()
+
+            assert await told.read(12) == b"HTTP/1.1 503"
+            first.write(upload)
+            assert await handler.bodies.get() == b"a"
+        for writer in (*clients, first, second):
             writer.transport.abort()
         await server.close()
 
