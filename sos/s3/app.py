@@ -72,7 +72,9 @@ class S3App:
         tls_bytes_max: int = GIB,
     ) -> None:
         """``tls_bytes_max``: for what TLS reads ahead of all bodies."""
-        self._tls_bytes_max = self._tls_bytes_left = tls_bytes_max
+        self._tls_bytes_left = tls_bytes_max
+        # Forms get half of that: one is read before it has proved anything, so strangers could take all.
+        self._form_bytes_left = tls_bytes_max // 2
         self._is_memory_short = is_memory_short
         self._clock = clock
         self._gate: Gate | None = None
@@ -217,9 +219,11 @@ class S3App:
         forms = self._forms if target.kind is Kind.POST_OBJECT else None
         # Counted before anything is waited for: TLS reads on meanwhile.
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
-        if not self._has_tls_room(ahead_bytes, is_form=forms is not None):
+        form_bytes = 0 if forms is None else ahead_bytes
+        if ahead_bytes > self._tls_bytes_left or form_bytes > self._form_bytes_left:
             raise SlowDown(message="No memory is left for another upload.", close=True)
         self._tls_bytes_left -= ahead_bytes
+        self._form_bytes_left -= form_bytes
         try:
             if forms is not None:
                 return await forms.post(head, target, body, connection)
@@ -238,12 +242,7 @@ class S3App:
             )
         finally:
             self._tls_bytes_left += ahead_bytes
-
-    def _has_tls_room(self, ahead_bytes: int, *, is_form: bool) -> bool:
-        """Forms leave half: one is read before it has proved anything, so strangers could take all."""
-        if is_form and ahead_bytes and self._tls_bytes_left <= self._tls_bytes_max // 2:
-            return False
-        return ahead_bytes <= self._tls_bytes_left
+            self._form_bytes_left += form_bytes
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
         document = render_error(

@@ -281,10 +281,13 @@ def test_forms_over_tls_are_counted_from_their_heads_and_leave_room_for_uploads(
         )  # fmt: skip
         assert begin(put_head(path="/bucket", content_length=0)) == b"200"
 
+        expects = (("expect", "100-continue"),)
+        upload = put_head(path="/bucket/k", content_length=8 * MIB, headers=expects)
+        assert [begin(upload) for _ in range(7)] == [b"100"] * 7  # they take nothing of that half
+
         assert [begin(form) for _ in range(18)] == [b"100"] * 8 + [b"503"] * 10
 
-        expects = (("expect", "100-continue"),)
-        assert begin(put_head(path="/bucket/k", content_length=8 * MIB, headers=expects)) == b"100"
+        assert [begin(upload) for _ in range(2)] == [b"100", b"503"]
 
 
 def test_strangers_with_tls_give_way_to_newcomers(tmp_path: Path) -> None:
