@@ -208,17 +208,22 @@ class HttpServer:
 
     def _admit(self) -> _Client | _Refusal:
         count = len(self._connections) + self._handshakes[_Client]
-        loop = asyncio.get_running_loop()
-        now = loop.time()
-        if count < places(_CLIENTS_MAX, share=_CLIENTS_SHARE):
-            has_place = not self._is_tls_full() or self._are_strangers_many()
-            if not self._lacks_memory(count) and has_place:
-                return _Client(self._handler, loop, self._remember, self._trust, self._forget)
-        elif now - self._crowded_logged_s >= _LOG_S:
-            self._crowded_logged_s = now
-            log.warning("s3.crowded", connections=count, descriptors_max=descriptors_max())
+        if self._find_descriptor(count) and not self._lacks_memory(count) and self._has_tls_place():
+            loop = asyncio.get_running_loop()
+            return _Client(self._handler, loop, self._remember, self._trust, self._forget)
         self._on_refused()
         return _Refusal(self._refused)
+
+    def _find_descriptor(self, connections: int) -> bool:
+        """Whether one is left for a newcomer, if need be that of a stranger."""
+        most = places(_CLIENTS_MAX, share=_CLIENTS_SHARE)
+        if connections < most:
+            return True
+        now = asyncio.get_running_loop().time()
+        if now - self._crowded_logged_s >= _LOG_S:
+            self._crowded_logged_s = now
+            log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
+        return self._make_way(most)
 
     def _lacks_memory(self, connections: int) -> bool:
         # Asked also of few: the question collects garbage, if need be.
@@ -228,12 +233,16 @@ class HttpServer:
         """Handshakes do not count: they can begin no request, and a stranger would hold a place by saying nothing."""
         return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
 
-    def _are_strangers_many(self) -> bool:
-        return len(self._strangers) * _STRANGERS_SHARE > len(self._connections)
+    def _has_tls_place(self) -> bool:
+        """Nobody gives way for it before the handshake is over."""
+        return not self._is_tls_full() or self._are_strangers_many(self._tls_clients_max)
 
-    def _make_way(self) -> bool:
-        """Cut the oldest stranger off, if they are many; whether a place is free by that."""
-        if not self._are_strangers_many():
+    def _are_strangers_many(self, most: int) -> bool:
+        return len(self._strangers) * _STRANGERS_SHARE > most
+
+    def _make_way(self, most: int) -> bool:
+        """Cut the oldest stranger off, if they hold many of the ``most`` places; whether one is free by that."""
+        if not self._are_strangers_many(most):
             return False
         stranger, _ = self._strangers.popitem(last=False)
         self._connections.remove(stranger)  # it tells of its end only in the next turn
@@ -241,7 +250,8 @@ class HttpServer:
         return True
 
     def _remember(self, connection: Connection) -> _Refusal | None:
-        if self._is_tls_full() and not self._make_way():  # since its handshake began
+        # Others may have come since its handshake began.
+        if self._is_tls_full() and not self._make_way(self._tls_clients_max):
             self._on_refused()
             return _Refusal(self._refused)
         self._connections.add(connection)

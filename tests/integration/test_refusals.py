@@ -251,15 +251,24 @@ def _newcomers(node: TestNode, count: int, stack: ExitStack) -> list[bytes]:
 
 
 def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster: Cluster) -> None:
-    """Scenario 44: 503 for newcomers; links to nodes and requests under way go on; over by itself, no restart."""
+    """Scenario 44: 503 for newcomers; links to nodes and requests under way go on; over by itself, no restart.
+
+    Strangers give way first: by saying nothing they kept everybody out for five minutes.
+    """
+    credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
     node, other = cluster.nodes[0], cluster.nodes[1]
     gateway = node.children()["gateway-0"]
     before = resource.prlimit(gateway, resource.RLIMIT_NOFILE)
     try:
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, (200, before[1]))
         with ExitStack() as stack:
-            told = _newcomers(node, 200, stack)
-            assert told.count(b"") <= 100
+            _newcomers(node, 100, stack)
+            for served in range(100):
+                client = stack.enter_context(RawClient("127.0.0.1", node.s3_port, credentials))
+                if client.request("GET", "/").status == 503:
+                    assert 70 <= served <= 75
+                    break
+            told = _newcomers(node, 100, stack)
             refused = [text for text in told if text.startswith(b"HTTP/1.1 503 ")]
             assert refused
             assert all(b"<Code>SlowDown</Code>" in text for text in refused)
