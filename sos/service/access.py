@@ -248,11 +248,20 @@ class CatalogAccess:
         admission = ADMISSION.get()
         passing = self.link.barrier()
         barrier = await (passing if admission is None else self._watched("read", passing))
+        return await self._answer(partial(self._read_after, barrier, admission, query), elsewhere)
+
+    async def _answer(
+        self,
+        attempt: Callable[[], T],
+        elsewhere: Callable[[], Awaitable[T]] | None,
+        on_restored: Callable[[], None] = lambda: None,
+    ) -> T:
+        """Of ``attempt``, made again while its view is behind and after each rotten small body that was put back."""
         waited_s = 0.0
         restored: tuple[bytes, ...] = ()
         while True:
             try:
-                return self._read_after(barrier, admission, query)
+                answer = attempt()
             except ViewBehind as error:
                 if waited_s >= READ_BARRIER_S_MAX:
                     raise Unavailable("the catalog view is behind the barrier") from error
@@ -260,6 +269,10 @@ class CatalogAccess:
                 if (row_key := await self._restore(error, restored)) is None:
                     return await self._ask(elsewhere, error)
                 restored += (row_key,)
+            else:
+                for _ in restored:
+                    on_restored()
+                return answer
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
 
@@ -369,18 +382,7 @@ class CatalogAccess:
         on_restored: Callable[[], None] = lambda: None,
     ) -> T:
         """As ``peek``, but damage is met as by ``read``. ``on_restored``: called for each small body that was put back."""
-        restored: set[bytes] = set()
-        while True:
-            try:
-                answer = self._look(query)
-            except Corruption as error:
-                if (row_key := await self._restore(error, restored)) is None:
-                    return await self._ask(elsewhere, error)
-                restored.add(row_key)
-            else:
-                for _ in restored:
-                    on_restored()
-                return answer
+        return await self._answer(partial(self._look, query), elsewhere, on_restored)
 
     def _look(self, query: Callable[[View], T]) -> T:
         try:
