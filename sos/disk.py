@@ -118,7 +118,10 @@ class Disk(Protocol):
         ...
 
     def exists(self, path: str) -> bool:
-        """Raises: OSError, of a shortage."""
+        """Also False where the inode has rotted, or this process may not look: to tell those apart, open or list it.
+
+        Raises: OSError, of a shortage.
+        """
         ...
 
     def is_directory(self, path: str) -> bool: ...

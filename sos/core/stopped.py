@@ -19,9 +19,8 @@ from sos.telemetry import log
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
 _RUNNING: Final = "R"
-_PATIENCE_WITH_RUNNING: Final = (
-    10  # minutes for one turn of a loop: every client of it has given up
-)
+# Times the usual wait. That is minutes for one turn of a loop: every client of it has given up.
+_PATIENCE_WITH_RUNNING: Final = 10
 
 
 class StoppedReaders:
