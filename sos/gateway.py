@@ -82,6 +82,7 @@ from sos.service.multipart import UploadService
 from sos.service.objects import ObjectService
 from sos.service.puller import Puller
 from sos.service.resync import Resync
+from sos.service.rotten import put_back_rotten
 from sos.service.scrub import Scrub
 from sos.service.scrub_memory import ScrubMemory
 from sos.service.snapshots import SnapshotFetcher, SnapshotServer, verify_in_child
@@ -495,8 +496,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                 raise AssertionError(f"no such job: {job.kind}")
 
     gateway.link.on_job(run_job)
-    task = asyncio.get_running_loop().create_task(upkeep.run())
-    stack.callback(task.cancel)
+    for work in (upkeep.run(), put_back_rotten(gateway.access, catalog)):
+        stack.callback(asyncio.get_running_loop().create_task(work).cancel)
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

@@ -1,6 +1,6 @@
-"""The mark that has a catalog of any size read in full (docs/decisions/0094).
+"""Marks that have a catalog looked at: read in full, whatever its size (docs/decisions/0094); or searched for rotten small bodies (0112).
 
-On damaged pages LMDB may end its process by a signal, and nothing says then what it was reading. The mark is a hint: the
+On damaged pages LMDB may end its process by a signal, and nothing says then what it was reading. A mark is a hint: the
 disk may not take it.
 """
 
@@ -14,19 +14,20 @@ from typing import Final
 # As ``Popen.returncode`` tells them.
 CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
 MARK_NAME: Final = "suspect"
+ROTTEN_NAME: Final = "rotten"
 
 
-def suspect(catalog: Path) -> None:
+def suspect(catalog: Path, mark: str = MARK_NAME) -> None:
     """``catalog``: its directory, here and below."""
     with suppress(OSError):
-        (catalog / MARK_NAME).touch(mode=0o600)
+        (catalog / mark).touch(mode=0o600)
 
 
-def is_suspect(catalog: Path) -> bool:
-    return (catalog / MARK_NAME).exists()
+def is_suspect(catalog: Path, mark: str = MARK_NAME) -> bool:
+    return (catalog / mark).exists()
 
 
-def clear(catalog: Path) -> None:
+def clear(catalog: Path, mark: str = MARK_NAME) -> None:
     """All of it was read and is sound, or that cannot be found out in time."""
     with suppress(OSError):
-        (catalog / MARK_NAME).unlink()
+        (catalog / mark).unlink()

@@ -4,9 +4,9 @@ same of a catalog that its core writes meanwhile.
 
 LMDB has no checksums of its own: on damaged pages it may abort or die of SIGBUS. A child that ends by a signal,
 or with ``EXIT_DAMAGE``, means that the catalog is damaged; one line on standard error says what was found. It
-reads what every start needs and the first row of every table, begins a write to read the list of free pages, and up to
+reads what every start needs, begins a write to read the list of free pages, and up to
 ``SCANNED_BYTES_MAX``, or where it is suspect, adds up every record and accounts for every page:
-where a page of keys is damaged, rows are missing that nobody would miss.
+where a page of keys is damaged, rows are missing that nobody would miss. Of a larger one it reads the first row of every table.
 """
 
 from __future__ import annotations
@@ -32,16 +32,19 @@ from sos.catalog.environment import (
 from sos.catalog.free_pages import check_pages
 from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
+from sos.catalog.seeking import is_small_body
 from sos.catalog.store import check_format, check_sum, verify_snapshot
 from sos.catalog.views import View
-from sos.errors import EXIT_DAMAGE, Corruption, MadeByNewer
+from sos.errors import EXIT_DAMAGE, BadRow, Corruption, MadeByNewer
 from sos.limits import GIB
 
 SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s for ten thousand
 
 
-def probe(directory: str | Path) -> tuple[NodeId, ...]:
+def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
     """Check the catalog in ``directory`` in this process; who is listed in it.
+
+    ``will_serve``: its node starts, so other members can put rotten small bodies back; those only leave a mark (decision 112).
 
     Raises: Corruption, FileNotFoundError, MadeByNewer, Shortage.
     """
@@ -54,12 +57,14 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
             check_length(environment, path / DATA_FILE)
             with View(begin(environment), 0) as view:
                 check_format(view)
-                view.check_ends()
-                if (path / DATA_FILE).stat().st_size <= SCANNED_BYTES_MAX:
-                    _check_all(view, path)
-                elif suspicion.is_suspect(Path(directory)):
-                    _check_suspect(view, path)
                 listed = tuple(member.node for member in view.members())
+                is_suspect = suspicion.is_suspect(Path(directory))
+                if (path / DATA_FILE).stat().st_size <= SCANNED_BYTES_MAX:
+                    _check_all(view, path, spares=will_serve and len(listed) > 1 and not is_suspect)
+                elif is_suspect:
+                    _check_suspect(view, path)
+                else:
+                    view.check_ends()
             transaction = begin(environment, write=True)
             transaction.put(keys.META + b"probe", b"")
             transaction.abort()
@@ -71,9 +76,16 @@ def probe(directory: str | Path) -> tuple[NodeId, ...]:
     return listed
 
 
-def _check_all(view: View, path: Path) -> None:
-    """Raises: Corruption, OSError."""
-    check_sum(view, path)
+def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
+    """``spares``: rotten small bodies. Raises: Corruption, OSError."""
+
+    def spare(bad: BadRow) -> bool:
+        if not (spares and is_small_body(bad.row_key, bad.value)):
+            return False
+        suspicion.suspect(path.parent, suspicion.ROTTEN_NAME)
+        return True
+
+    check_sum(view, path, spare)
     check_pages(path / DATA_FILE)
 
 

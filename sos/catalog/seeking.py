@@ -51,9 +51,13 @@ def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
 
     A small body that stands in its own table misleads no search in another, whatever else of it has rotted: that is left to those who can put it back.
     """
-    is_small_body = row_key.startswith(INLINE) and is_inline_row(value)
-    if not is_small_body or sought.startswith(INLINE):
+    if not is_small_body(row_key, value) or sought.startswith(INLINE):
         unseal(row_key, value)
+
+
+def is_small_body(row_key: bytes, value: bytes) -> bool:
+    """Whether both key and value of a row say so, whatever else of it has rotted."""
+    return row_key.startswith(INLINE) and is_inline_row(value)
 
 
 def rows_of(transaction: Transaction, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -40,7 +40,7 @@ from sos.catalog.records import State
 from sos.catalog.restoring import restore
 from sos.catalog.views import View, open_view
 from sos.disk import telling_full
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, Corruption, FatalStop
+from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, BadRow, Corruption, FatalStop
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
 from sos.limits import DEDUPE_ENTRIES
@@ -369,9 +369,9 @@ def _examine(path: Path, *, scan: bool) -> CopyPoint:
         )
 
 
-def check_sum(view: View, path: Path) -> None:
-    """Read every record. Raises: Corruption."""
-    if view.scan_digest() != view.digests().record_sum:
+def check_sum(view: View, path: Path, spare: Callable[[BadRow], bool] = lambda _: False) -> None:
+    """Read every record. ``spare``: as for ``View.scan_digest``. Raises: Corruption."""
+    if view.scan_digest(spare) != view.digests().record_sum:
         raise Corruption(f"{path}: records are missing or of another time")
 
 

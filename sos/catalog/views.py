@@ -599,11 +599,18 @@ class View(RowReader):
         rotten = [records.bad_row(*row) for row in page if not records.is_sealed(*row)]
         return (page[-1][0] if page else None), rotten
 
-    def scan_digest(self) -> int:
-        """The record sum as the rows really give it: reads and checks every row. For ``verify`` and tests at rest."""
+    def scan_digest(self, spare: Callable[[BadRow], bool] = lambda _: False) -> int:
+        """The record sum as the rows really give it: reads and checks every row.
+
+        ``spare``: whether a row that fails its checksum counts as if it were sound. Raises: Corruption.
+        """
         total = 0
         for row_key, value in self._rows(b"", b"\x00"):
-            check_row(self._transaction, row_key, value)
+            try:
+                check_row(self._transaction, row_key, value)
+            except BadRow as bad:
+                if self._get(row_key) is None or not spare(bad):
+                    raise
             if row_key != keys.STATE_KEY:
                 total += record_hash(value)
         return total % SUM_MODULUS

@@ -72,7 +72,8 @@ def _start_and_run(inheritance: Inheritance) -> int:
         if opened.directory.damage is not None:
             opened = recall(opened, SystemDisk(), config.node.data, clock)
         elif start.has_catalog(opened.directory):
-            opened = replace(opened, listed=start.probe_catalog(opened.directory))
+            listed = start.probe_catalog(opened.directory, will_serve=True)
+            opened = replace(opened, listed=listed)
         start.check_parts(opened.directory)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(_run(inheritance, opened))

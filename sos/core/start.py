@@ -171,10 +171,10 @@ def has_catalog(directory: DataDirectory) -> bool:
     return has_pointer(Path(directory.part("catalog")))
 
 
-def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
+def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> frozenset[NodeId]:
     """Read the catalog's bones in a child first: on damage LMDB may end its process by a signal.
 
-    Returns: the members that it lists.
+    ``will_serve``: as for ``probe``. Returns: the members that it lists.
 
     Forks, without exec: call it before there is a loop, a thread or an open environment. (A fresh
     interpreter would cost every start 0.3 s of CPU.) Raises: StartRefused.
@@ -188,7 +188,7 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
         why = f"no process can be had to read {path}: {error.strerror}"
         raise StartRefused(why, exit_code=EXIT_SHORT) from error
     if child == 0:
-        _probe_and_exit(path, writing, parent)
+        _probe_and_exit(path, writing, parent, will_serve=will_serve)
     os.close(writing)
     poller = select.poll()
     poller.register(reading, select.POLLIN)
@@ -217,12 +217,12 @@ def probe_catalog(directory: DataDirectory) -> frozenset[NodeId]:
     return frozenset(map(NodeId, text.split()))
 
 
-def _probe_and_exit(path: str, writing: int, parent: int) -> NoReturn:
+def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -> NoReturn:
     """The child's whole life; no cleanup of the parent's runs in it."""
     code = EXIT_DAMAGE
     try:
         die_with_parent(parent)
-        os.write(writing, " ".join(probe(path)).encode())
+        os.write(writing, " ".join(probe(path, will_serve=will_serve)).encode())
         code = 0
     except MadeByNewer as error:
         code = error.exit_code

@@ -307,14 +307,19 @@ class CatalogAccess:
             asyncio.get_running_loop().call_soon(shared.end)
         return shared
 
-    async def restore_bodies(self) -> None:
-        """Put back each rotten small body that can be; the others end no node here. Raises: Unavailable."""
+    async def restore_bodies(self) -> BadRow | None:
+        """Put back each rotten small body that can be; the others end no node here.
+
+        Returns: the last one that was met, whatever became of it. Raises: Unavailable.
+        """
+        bad: BadRow | None = None
         after: bytes | None = b""
         while after is not None:
             after, rotten = self.peek(partial(View.rotten_bodies, after=after, limit=_BODIES))
             for bad in rotten:
                 await self._restore(bad, ())
             await asyncio.sleep(0)  # requests go first
+        return bad
 
     async def _restore(self, error: Corruption, tried: Container[bytes]) -> bytes | None:
         """The key of a rotten small body that the core was given back; None: ``error`` stands. Raises: Unavailable."""

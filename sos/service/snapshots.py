@@ -77,7 +77,7 @@ class SnapshotServer:
         clock: Clock,
         courtesy: Courtesy,
         siblings: Siblings,
-        restore_bodies: Callable[[], Awaitable[None]],
+        restore_bodies: Callable[[], Awaitable[object]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.disk_sizes``).

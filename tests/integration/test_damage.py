@@ -323,6 +323,29 @@ def test_rotten_small_bodies_are_put_back_and_nobody_stops(
     check_all(cluster, bodies)
 
 
+def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Cluster) -> None:
+    """After a power cut all members read all at once: one flipped bit on each of two was a damaged majority."""
+    bodies = {f"slept-{number}": content(f"slept-{number}", 9 * KIB) for number in range(3)}
+    for key, body in bodies.items():
+        put_ok(cluster.nodes[0], key, body)
+    check_all(cluster, bodies)
+    for node, body in zip(cluster.nodes, bodies.values(), strict=True):
+        node.kill()
+        (file,) = node.data.glob("catalog/*/data.mdb")
+        rot_body(file, body)
+
+    cluster.start()
+
+    cluster.wait(
+        lambda: all("service.rotten.put_back" in one.log_path.read_text() for one in cluster.nodes),
+        "they are put back without a read or a scrub",
+    )
+    for node in cluster.nodes:
+        with catalog_view(node) as view:
+            assert view.scan_digest() == view.digests().record_sum
+    check_all(cluster, bodies)
+
+
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:

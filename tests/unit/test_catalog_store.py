@@ -771,9 +771,9 @@ def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Pa
     assert store.clear_stale_readers() == 0
 
 
-def _with_small_body(path: Path) -> tuple[CatalogStore, bytes, bytes]:
+def _with_small_body(path: Path, members: int = 3) -> tuple[CatalogStore, bytes, bytes]:
     """A catalog, and key and value of the row of its one small body."""
-    store = CatalogStore.create(path, formation())
+    store = CatalogStore.create(path, formation(members))
     log = Log()
     run(store, log, create_bucket(), put("key", inline_body(1, bytes(range(256)) * 12)))
     with store.view() as view:
@@ -806,6 +806,43 @@ def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
     assert not store.restore_row(keys.inline_key(blob_id(2)), value)
     with store.view() as view:
         assert (view.digests(), view.scan_digest()) == (digests, digests.record_sum)
+
+
+def test_a_start_leaves_a_rotten_small_body_to_the_other_members(path: Path) -> None:
+    """Only a start: `sos recover` must not take that catalog for a sound one."""
+    store, _, value = _with_small_body(path)
+    _overwrite(store, value, slice(900, 901))
+    store.close()
+
+    with pytest.raises(Corruption):
+        probe(path)
+    assert not (path / "rotten").exists()
+
+    assert probe(path, will_serve=True) == NODES[:3]
+    assert (path / "rotten").exists()
+
+
+@pytest.mark.parametrize(
+    ("members", "span", "marks"),
+    [
+        (1, slice(900, 901), ()),
+        (3, slice(900, 901), ("suspect",)),
+        (3, slice(2, 3), ()),
+        (3, slice(9, 10), ()),
+    ],
+    ids=["alone", "it ended for damage", "the sum cannot tell", "perhaps no small body"],
+)
+def test_a_start_is_still_refused_for_a_rotten_small_body(
+    path: Path, members: int, span: slice, marks: tuple[str, ...]
+) -> None:
+    store, _, value = _with_small_body(path, members)
+    _overwrite(store, value, span)
+    store.close()
+    for mark in marks:
+        (path / mark).touch()
+
+    with pytest.raises(Corruption):
+        probe(path, will_serve=True)
 
 
 def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> None:

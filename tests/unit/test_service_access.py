@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from itertools import count
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace, TracebackType
@@ -22,6 +23,7 @@ from sos.errors import BadRow, Corruption, Unavailable
 from sos.link.protocol import Barrier
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
+from sos.service.rotten import put_back_rotten
 from tests.faults.rot import write_over
 from tests.integration.s3_single import DirectLink, StoreViews
 from tests.unit.catalog_samples import (
@@ -225,6 +227,47 @@ def test_reads_that_wait_for_a_rotten_body_hold_no_reader_slot(tmp_path: Path) -
         )
 
     assert set(asyncio.run(scenario())) == {body}
+
+
+class LateLink(RestoringLink):
+    """Finds no majority at first, and keeps what it is told of damage."""
+
+    def __init__(self, store: CatalogStore, refusals: int) -> None:
+        super().__init__(store)
+        self.refusals = refusals
+        self.damage: list[str] = []
+
+    async def barrier(self) -> Barrier:
+        if self.refusals:
+            self.refusals -= 1
+            raise Unavailable("no leader")
+        return await super().barrier()
+
+    def report_damage(self, text: str) -> None:
+        self.damage.append(text)
+
+
+@pytest.mark.parametrize(("silences", "is_put_back"), [(5, True), (1000, False)])
+def test_what_a_start_found_rotten_is_damage_only_if_a_serving_cluster_cannot_help(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, silences: int, *, is_put_back: bool
+) -> None:
+    """However long there is no majority; and the member that has the body may come after the others."""
+    monkeypatch.setattr("sos.service.rotten._AGAIN_S", 0)
+    store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
+    run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
+    write_over(store.file, body, b"round")
+    (tmp_path / "rotten").touch()
+    link, asked = LateLink(store, refusals=100), count()
+
+    async def find_original(bad: BadRow) -> bytes:
+        if link.refusals or next(asked) < silences:
+            raise Unavailable("no member answered")
+        return bad.value.replace(b"round", b"sound")
+
+    access = CatalogAccess(link, StoreViews(store), find_original=find_original)
+    asyncio.run(put_back_rotten(access, tmp_path))
+
+    assert (not link.damage, not (tmp_path / "rotten").exists()) == (is_put_back, is_put_back)
 
 
 class BusyLink(DirectLink):

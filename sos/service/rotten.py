@@ -1,0 +1,41 @@
+"""Small bodies that the start of this node found rotten are put back as soon as the cluster serves (docs/decisions/0112)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Final
+
+from sos import suspicion
+from sos.errors import BadRow, Unavailable
+from sos.service.access import CatalogAccess
+from sos.telemetry import log
+
+_AGAIN_S: Final = 1.0
+# After a power cut the member that has the original may start later than a majority.
+_PASSES_MAX: Final = 30
+
+
+async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
+    """If ``catalog``, the directory, has the mark. What stays rotten while a majority answers is reported as damage."""
+    if not suspicion.is_suspect(catalog, suspicion.ROTTEN_NAME):
+        return
+    log.error("service.rotten.found")
+    for _ in range(_PASSES_MAX):
+        if (bad := await _pass(access)) is None:
+            suspicion.clear(catalog, suspicion.ROTTEN_NAME)
+            log.info("service.rotten.put_back")
+            return
+        await asyncio.sleep(_AGAIN_S)
+    assert bad is not None
+    access.damaged(bad)
+
+
+async def _pass(access: CatalogAccess) -> BadRow | None:
+    """As ``restore_bodies``, once a majority answers: without one, nobody could heal an empty member either."""
+    while True:
+        try:
+            await access.link.barrier()
+            return await access.restore_bodies()
+        except Unavailable:
+            await asyncio.sleep(_AGAIN_S)
