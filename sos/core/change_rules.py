@@ -76,7 +76,7 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
         return _refused(f"{name} says that its address is {newcomer.address}, not {address}")
     step = let_in(newcomer, situation)
     if isinstance(step, ProposeList):
-        return _working(f"{name} becomes a member", step)
+        return _working(f"{name} is to become a member", step)
     assert isinstance(step, Wait)
     if step.needs_person:
         return _stuck(step.reason, step)
@@ -106,7 +106,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
             members=situation.members.with_member(replace(member, leaving=False)),
             why=f"{name} stays",
         )
-        return _working(f"{name} stays: its mark as leaving is taken back", step)
+        return _working(f"{name} is to stay: its mark as leaving is to be taken back", step)
     if node in situation.in_sync and situation.may_change:
         return _done(f"{name} at {address} is a member and in sync{_lost(node, situation)}")
     if node not in situation.connected:
@@ -192,7 +192,7 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
         etas = [situation.eta_s[node] for node in copying if node in situation.eta_s]
         return _working(text, Wait(reason=text), eta_s=max(etas, default=None))
     step = ProposeList(members=marked, why=f"{name} is leaving")
-    return _working(f"{name} is marked as leaving", step)
+    return _working(f"{name} is to be marked as leaving", step)
 
 
 def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
@@ -286,7 +286,7 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
         return looking
     holding = situation.whole & rest.nodes
     if len(holding) >= rest.majority:
-        text = f"{member.name} is removed"
+        text = f"{member.name} is to be removed"
         return _working(text, ProposeList(members=rest, why=text))
     kept = _is_kept(member, lost, situation)
     if kept is not None:
@@ -294,7 +294,7 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
     is_away = member.node not in situation.connected
     given_up = situation.held_alone.get(NodeId(member.node), 0) if is_away else 0
     if 0 < given_up <= lost:
-        text = f"{member.name} is removed, and with it {given_up} blobs that only it had"
+        text = f"{member.name} is to be removed, and with it {given_up} blobs that only it had"
         return _working(text, ProposeList(members=rest, why=text))
     behind = [NodeId(m.node) for m in rest.members if m.node not in holding]
     owed = [situation.blobs_owed.get(node) for node in behind]
@@ -327,7 +327,7 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
             return _done(f"{name} is at {address}, and the empty node there takes its place")
         return _done(f"{name} is at {address}; start it with --listen {address}")
     return _working(
-        f"{name} moves to {address}",
+        f"{name} is to move to {address}",
         ProposeList(
             members=situation.members.with_member(moved(member, address)),
             why=f"{name} moves to {address}",

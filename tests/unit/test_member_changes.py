@@ -149,6 +149,23 @@ def test_a_newcomer_is_fed_and_then_added() -> None:
     assert isinstance(judge(_add("n4"), busy).step, Wait)
 
 
+def test_the_next_entry_is_not_told_as_done() -> None:
+    """It is not even proposed when the line is printed, and after Ctrl-C it may never be."""
+    three = _situation("n1", "n2", "n3")
+    marked = _situation("n1", "n2", "n3", leaving="n3", whole=_list("n1", "n2").nodes)
+    cases = {
+        "n3 is to be marked as leaving": (_remove("n3"), three),
+        "n3 is to be removed": (_remove("n3"), marked),
+        "n3 is to stay: its mark as leaving is to be taken back": (_add("n3"), marked),
+        "n4 is to become a member": (_add("n4"), replace(three, **_newcomer("n4"))),
+        "n3 is to move to h:7000": (Change(action=Action.MOVE, name="n3", address="h:7000"), three),
+    }
+    for told, (change, situation) in cases.items():
+        verdict = judge(change, situation)
+        assert isinstance(verdict.step, ProposeList)
+        assert verdict.answer.step == told
+
+
 def test_an_added_member_is_done_when_it_is_in_sync() -> None:
     """The command ends when the member counts; repeating it says so."""
     situation = _situation("n1", "n2", "n3")
@@ -598,7 +615,7 @@ def test_a_replacement_says_how_many_members_it_leaves() -> None:
     grown = _situation("n1", "n2", "n3", leader="n2", since_index=since)
     answer = judge(_replace("n1", "n3"), grown).answer
     assert answer.step.startswith(
-        "n3 is a member; without n1 there will be 2 members: n1 is marked"
+        "n3 is a member; without n1 there will be 2 members: n1 is to be marked"
     )
     gone = (Removal(node=_node("n1"), leaving=True),)
     answer = judge(_replace("n1", "n3"), _situation("n2", "n3", removals=gone)).answer
