@@ -21,6 +21,7 @@ _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second
 _QUIET_S: Final = 5.0
 _MIB: Final = 1024 * 1024
+_OTHERS_GO_ON: Final = "the passes of the other nodes go on: `sos scrub --admin HOST:PORT` of one of them shows how they end"
 _NOT_NAMED: Final = (
     "to see which objects are damaged, give --data DIR of a node, or set SOS_ROOT_SECRET_KEY"
 )
@@ -100,9 +101,9 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
         while True:
             try:
                 told = _ask(admin)
-            except AdminUnreachable:
+            except AdminUnreachable as error:
                 if time.monotonic() - heard > _SILENT_S_MAX:
-                    raise
+                    fail(f"{error}; {_OTHERS_GO_ON}")
                 told = {"nodes": []}
             rows = told["nodes"]
             if rows:
@@ -110,7 +111,9 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
             else:  # it starts again, and has to hear of the others anew
                 started = time.monotonic()
                 if started - heard > _SILENT_S_MAX:
-                    fail(f"the node at {admin} has not come back to its cluster: see `sos status`")
+                    fail(
+                        f"the node at {admin} has not come back to its cluster: see `sos status`; {_OTHERS_GO_ON}"
+                    )
             last |= {row["name"]: row for row in rows}
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:

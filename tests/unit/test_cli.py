@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from sos.cli.options import CommandFailed
 from sos.cli.presign import presign
 from sos.cli.progress import READY, Progress, node_state
 from sos.cli.scrub import _follow, _problems
@@ -369,6 +370,16 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
         assert _follow(Console(file=io.StringIO()), admin.admin, "r") == [done]
     finally:
         admin.close()
+
+
+def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when that node is removed meanwhile."""
+    monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
+    admin = _Admin("n1", [])
+    admin.close()
+
+    with pytest.raises(CommandFailed, match=r"no answer .* go on: `sos scrub --admin"):
+        _follow(Console(file=io.StringIO()), admin.admin, "r")
 
 
 def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
