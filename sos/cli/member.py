@@ -19,7 +19,7 @@ from sos.admin.client import AdminUnreachable, ask
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
-from sos.cli.status import fetch
+from sos.cli.status import fetch, s3_address
 from sos.config import Address
 
 _ASK_S: Final = 0.5
@@ -83,7 +83,7 @@ def list_members(admin: Address, as_json: bool) -> None:
         table.add_row(
             row["name"],
             escape(row["address"]),
-            escape(row["s3"]),
+            escape(s3_address(row)),
             "yes" if row["reachable"] else "NO",
             "yes" if row["in_sync"] else "no",
             _state(row, leader),

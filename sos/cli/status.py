@@ -16,6 +16,7 @@ from rich.text import Text
 from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
 from sos.cli.options import admin_option
 from sos.config import Address
+from sos.settings import parse_address, reached_at
 
 _MIB: Final = 1 << 20
 _WATCHED_S_MAX: Final = 3.0  # so long a live view may show the table of a node that stands still
@@ -134,6 +135,14 @@ def _versions(rows: list[dict[str, Any]]) -> str:
     return "; ".join(f"version {version}: {', '.join(its)}" for version, its in names.items())
 
 
+def s3_address(row: dict[str, Any]) -> str:
+    """As clients dial it: of a listener on every address, with the member's host."""
+    try:
+        return str(reached_at(parse_address(row["s3"]), parse_address(row["address"]).host))
+    except ValueError:  # a list need not have one
+        return str(row["s3"])
+
+
 def _mark(row: dict[str, Any]) -> str:
     if row.get("leaving"):
         return " (leaving)"
@@ -157,7 +166,7 @@ def _members(rows: list[dict[str, Any]], *, is_narrow: bool) -> Table:
             "" if eta is None else f"{eta:.0f} s",
             "?" if free is None else f"{free / 1e9:.1f} GB{low}",
             "?" if row["applied_index"] is None else str(row["applied_index"]),
-            row["s3"],
+            s3_address(row),
             row.get("version") or "?",
         ]
         # An IPv6 address looks like markup.

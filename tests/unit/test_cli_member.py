@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from sos.admin.client import AdminAnswer, AdminUnreachable
 from sos.cli import member as module
 from sos.cli.member import member
+from sos.cli.status import show
 from sos.core.status import waiting_status
 
 Step = AdminAnswer | BaseException
@@ -166,6 +167,36 @@ def test_a_node_that_waits_to_be_admitted_lists_nobody(monkeypatch: pytest.Monke
 
     assert (done.exit_code, done.stdout) == (1, "")
     assert "is no member yet" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("address", "s3", "shown"),
+    [
+        ("one:7000", "0.0.0.0:9000", "one:9000"),
+        ("[fd00::1]:7000", "[::]:9000", "[fd00::1]:9000"),
+        ("one:7000", "127.0.0.1:9000", "127.0.0.1:9000"),
+    ],
+)
+def test_an_s3_address_is_shown_as_clients_dial_it(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    address: str,
+    s3: str,
+    shown: str,
+) -> None:
+    """In both tables."""
+    row = {"name": "n1", "address": address, "s3": s3} | dict.fromkeys(
+        ("reachable", "voter", "in_sync"), True
+    )
+    unknown = dict.fromkeys(("blobs_owed", "eta_s", "applied_index"))
+    status = waiting_status(node="n1@1", waiting=(), is_damaged=False)
+    status |= {"cluster_id": "00", "members": [row | unknown]}
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    show(status)
+
+    assert shown in capsys.readouterr().out
+    assert shown in CliRunner().invoke(member, ["list"]).stdout
 
 
 def test_ctrl_c_says_that_repeating_goes_on(run: Callable[..., Result]) -> None:
