@@ -250,11 +250,22 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 do=f"{first}; stop no other node meanwhile",
             )
         yield from _disk(row, own=status)
+    missed = ", ".join(status.get("may_come_back", []))
+    start = (
+        f"start {missed} again, if it went down while it healed: it is admitted by itself; if it is gone for good, or "
+        "`sos recover` left it out, "
+    )
     if voters == len(rows) == 2 and all(row["reachable"] for row in rows):
         yield Finding(
             severity=Severity.AT_RISK,
             what="there are two members: when either fails, nothing is read or written any more",
-            do="add a third one: `sos member add NAME=HOST:PORT`",
+            do=f"{start if missed else ''}add a third one: `sos member add NAME=HOST:PORT`",
+        )
+    elif missed:
+        yield Finding(
+            severity=Severity.NOTE,
+            what=f"{missed} is in no list, and there are {voters} members",
+            do=f"{start}add another one: `sos member add NAME=HOST:PORT`",
         )
 
 

@@ -112,6 +112,10 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         if is_narrow:
             parts.append(Text(_versions(body["members"])))
     parts += [Text(_resync(row)) for row in body["members"] if row.get("resync")]
+    parts += [
+        Text(f"{name} is in no list: it went down while it healed, or `sos recover` left it out")
+        for name in body.get("may_come_back", [])
+    ]
     parts += [Text(f"warning: {warning}") for warning in body.get("warnings", [])]
     return Group(*parts)
 

@@ -33,6 +33,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "is_member": is_member,
         "members": rows,
         "waiting_nodes": _waiting_nodes(member),
+        "may_come_back": _may_come_back(member, rows),
         "commit_index": raft.commit_index,
         "applied_index": raft.applied_index,
         **leaders_risk(member)._asdict(),
@@ -132,6 +133,19 @@ def _waiting_nodes(member: Member) -> list[dict[str, Any]]:
         return waiting_rows(member)
     rows: list[dict[str, Any]] = table["waiting"]
     return rows
+
+
+def _may_come_back(member: Member, rows: list[dict[str, Any]]) -> list[str]:
+    """Names without a row that no person removed: between the two entries that heal them, or left out by a recovery.
+
+    Only while the members are an even number: one that is gone for good is not missed once another has its place.
+    """
+    if not rows or sum(bool(row["voter"]) for row in rows) % 2:
+        return []
+    with member.store.view() as view:
+        was_leaving = {one.node.partition("@")[0]: one.leaving for one in view.removals()}
+    shown = {row["name"] for row in (*rows, *_waiting_nodes(member))}
+    return sorted(name for name in was_leaving.keys() - shown if not was_leaving[name])
 
 
 def leaders_rows(member: Member) -> list[dict[str, Any]] | None:

@@ -13,6 +13,8 @@ from sos.blob.layout import blob_path
 from sos.blob.upload import WrittenBlob
 from sos.catalog.answers import Result
 from sos.catalog.model import Stored, StoredHeaders
+from sos.cli.doctor import diagnose
+from sos.cli.status import show
 from sos.limits import KIB
 from sos.raft.node import RaftNode
 from sos.raft.quarantine import Note, leave_note
@@ -21,7 +23,7 @@ from sos.service.storing import BodyStore
 from tests.crash.calls import Run, _target
 from tests.sim.nodes.clients import Body, body_of, etag_of
 from tests.sim.nodes.machine import Machine
-from tests.sim.nodes.status import warnings
+from tests.sim.nodes.status import status, warnings
 
 _BLOB_BYTES: Final = 20_000
 _NEAR_BYTES: Final = 1000 * KIB  # just below the reserve
@@ -150,6 +152,27 @@ def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -
     assert cluster.listed() == set(cluster.machines)
     assert wiped.node_id != before
     run.check_everywhere()
+
+
+def test_who_goes_down_between_its_two_entries_is_to_be_started_again(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It stands in no list then: `sos status` had no word of it, and `sos doctor` advised to add another node."""
+    cluster, (leader, wiped, other) = run.cluster, run.roles()
+    wiped.wipe()
+    assert cluster.world.wait_for(lambda: _step(leader)[0] == 2, 60.0, step_s=0.0002)
+    wiped.kill()
+    del cluster.machines[wiped.name]  # nobody starts it
+    cluster.world.run_for(3.0)
+
+    (found,) = diagnose(status(other))
+    show(status(other))
+
+    assert f"start {wiped.name} again" in found.do
+    assert f"{wiped.name} is in no list" in capsys.readouterr().out
+    cluster.machines[wiped.name] = wiped
+    run.until(cluster.is_whole)
+    assert status(leader)["may_come_back"] == []
 
 
 def test_a_leader_feeds_no_learner_before_it_has_committed(

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from sos.core.status import formed_status
 from tests.sim.nodes.machine import Machine
 
 
+def status(machine: Machine) -> dict[str, Any]:
+    """Of a node that serves; without the warnings about its directory."""
+    assert machine.member is not None
+    return formed_status(machine.member, is_ready=True, warnings=[])
+
+
 def warnings(machine: Machine) -> list[str]:
     """But for those about its directory."""
-    assert machine.member is not None
-    return list(formed_status(machine.member, is_ready=True, warnings=[])["warnings"])
+    return list(status(machine)["warnings"])
