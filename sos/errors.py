@@ -57,6 +57,10 @@ class NoMajority(Unavailable):
     """No leader that a majority follows, or no write quorum, answered in time."""
 
 
+class MembersChanged(Unavailable):
+    """Too few took a blob of those that were members when it began; another attempt goes to those of now."""
+
+
 class NodeFull(Unavailable):
     """The disk of this node is full: it cannot follow the others until there is space."""
 

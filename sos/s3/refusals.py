@@ -9,7 +9,16 @@ from dataclasses import dataclass
 from typing import assert_never
 
 from sos.catalog.answers import Rejection
-from sos.errors import ClockOff, NodeFull, NoMajority, NotYet, QueueFull, StorageFull, Unavailable
+from sos.errors import (
+    ClockOff,
+    MembersChanged,
+    NodeFull,
+    NoMajority,
+    NotYet,
+    QueueFull,
+    StorageFull,
+    Unavailable,
+)
 from sos.limits import MULTIPART_BYTES_MAX
 from sos.s3.errors import (
     AccessDenied,
@@ -47,6 +56,10 @@ def unavailable_error(error: Unavailable) -> S3Error:
         case NoMajority():
             return SlowDown(
                 message="No majority of the cluster's nodes answers. Nothing was changed. Please try again."
+            )
+        case MembersChanged():
+            return SlowDown(
+                message="The members of the cluster changed during this upload. Nothing was stored. Please try again."
             )
         case NodeFull():
             return SlowDown(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.blob.ids import BlobIds
 from sos.catalog.answers import Rejection
 from sos.catalog.model import BlobBody, BlobId, InlineBody
-from sos.errors import Corruption, NotAllowed, StorageFull, Unavailable
+from sos.errors import Corruption, MembersChanged, NoMajority, NotAllowed, StorageFull, Unavailable
 from sos.limits import INLINE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -102,10 +102,13 @@ class BodyStore:
         return Rejection.HOLDERS_TOO_FEW
 
     async def _write_blob(self, blob: BlobId, chunks: AsyncIterator[Buffer]) -> WrittenBlob:
-        state = self._access.link.state
-        return await self._writer.write(
-            chunks, blob_id=blob, members=self._members.staying(), quorum=state.write_quorum
-        )
+        members, quorum = self._members.staying(), self._access.link.state.write_quorum
+        try:
+            return await self._writer.write(chunks, blob_id=blob, members=members, quorum=quorum)
+        except NoMajority as error:
+            if self._members.staying() != members:
+                raise MembersChanged(f"the members changed meanwhile: {error}") from error
+            raise
 
     async def _write_again(self, written: WrittenBlob) -> WrittenBlob:
         """The same bytes on a write quorum of the members of now, as a new blob.

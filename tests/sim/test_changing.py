@@ -15,6 +15,7 @@ from sos.catalog.answers import Result
 from sos.catalog.model import Stored, StoredHeaders
 from sos.cli.doctor import diagnose
 from sos.cli.status import show
+from sos.errors import MembersChanged
 from sos.limits import KIB
 from sos.raft.node import RaftNode
 from sos.raft.quarantine import Note, leave_note
@@ -402,6 +403,22 @@ def test_holders_are_counted_against_the_members_at_apply(
         _carry_out(run, _remove(holder))
         _take_away(run, holder)
     run.check_everywhere()
+
+
+def test_an_upload_that_outlasts_its_members_does_not_blame_a_majority(run: Run) -> None:
+    """It began with three, of which two have left since; the only member answers."""
+    cluster, (leader, *others) = run.cluster, run.roles()
+    slow = Body(body_of(99, 200_000), 5.0, tells_length=True)
+    request = PutRequest(_target("key"), StoredHeaders())
+    answers = cluster.call(lambda cases: cases.objects.put(request, slow), leader.gateways[0])
+    for machine in others:
+        machine.is_leaving = True
+        _carry_out(run, _remove(machine))
+        _take_away(run, machine)
+
+    run.until(lambda: bool(answers))
+
+    assert isinstance(answers[0], MembersChanged)
 
 
 # --- move ---------------------------------------------------------------------------------------------

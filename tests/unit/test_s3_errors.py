@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from sos.catalog.answers import Rejection
-from sos.errors import NoMajority, NotYet, QueueFull, StorageFull, Unavailable
+from sos.errors import MembersChanged, NoMajority, NotYet, QueueFull, StorageFull, Unavailable
 from sos.s3 import errors
 from sos.s3.errors import NoSuchKey, S3Error
 from sos.s3.refusals import Subject, s3_error_for, unavailable_error
@@ -118,6 +118,7 @@ def test_503_says_when_to_retry() -> None:
     [
         (QueueFull("4096 wait at n1"), "reduce your request rate"),
         (NoMajority("n2@0 is down"), "No majority"),
+        (MembersChanged("n2@0 is down"), "members of the cluster changed"),
         (StorageFull("n2@0: disk full"), "disks"),
         (Unavailable("blob 00 of n2"), "cannot be served now"),
     ],
