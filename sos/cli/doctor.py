@@ -101,7 +101,7 @@ def diagnose(status: dict[str, Any]) -> list[Finding]:
         return [Finding(severity=Severity.BROKEN, what=removed[0], do=do)]
     found = [*_cluster(status), *_members(status), *_copies(status), *_versions(status)]
     order = list(Severity)
-    return sorted(found, key=lambda finding: order.index(finding.severity))
+    return sorted(found or _unknown_yet(status), key=lambda finding: order.index(finding.severity))
 
 
 def _waits(status: dict[str, Any]) -> Finding:
@@ -377,6 +377,12 @@ def _copies(status: dict[str, Any]) -> Iterator[Finding]:
     are_all_here = all(row["reachable"] for row in status["members"])
     lost = unreachable if are_all_here else min(unreachable, status.get("damaged_blobs") or 0)
     at_risk -= lost
+    if lost and not status.get("damaged_blobs"):  # the leader knows before this node's scrub does
+        yield Finding(
+            severity=Severity.AT_RISK,
+            what=f"{lost} blobs have no good copy on any member, as the leader counted last",
+            do="ask again in a few seconds; `sos scrub` lists them",
+        )
     if away := unreachable - lost:
         yield Finding(
             severity=Severity.BROKEN,
@@ -390,6 +396,17 @@ def _copies(status: dict[str, Any]) -> Iterator[Finding]:
             severity=Severity.AT_RISK,
             what=f"{at_risk} blobs have fewer copies than a write quorum",
             do=f"{first} for the resync; stop no node meanwhile",
+        )
+
+
+def _unknown_yet(status: dict[str, Any]) -> Iterator[Finding]:
+    """Members that owe only what nobody has are in sync, also before the leader has counted that."""
+    owed = [row["blobs_owed"] for row in status["members"]]
+    if status.get("unreachable_blobs") is None and all(owed):
+        yield Finding(
+            severity=Severity.NOTE,
+            what="every member lacks some blobs, and it is not counted yet whether any has no good copy at all",
+            do="ask again in a few seconds",
         )
 
 

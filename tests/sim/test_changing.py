@@ -510,6 +510,29 @@ def test_a_member_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
     run.until(lambda: not warnings(other))
 
 
+def test_a_new_member_never_calls_all_well_while_a_blob_is_lost(run: Run) -> None:
+    """Its own scrub learns of it only seconds after it is in sync."""
+    cluster, (leader, *_) = run.cluster, run.roles()
+    assert leader.store is not None
+    assert leader.member is not None
+    with leader.store.view() as view:
+        (record,) = view.blobs()
+    for machine in cluster.machines.values():
+        machine.disk.flip_bit(blob_path(machine.blobs, record.blob), 0)
+    leader.loops()[0].call_soon(leader.member.scrubs.start_now)
+    run.until(lambda: bool(status(leader)["damaged_blobs"]))
+    new = cluster.add("n4", "10.0.0.4")
+
+    def has_learnt() -> bool:
+        if new.member is None:
+            return False
+        assert diagnose(status(new)), status(new)
+        return bool(status(new)["damaged_blobs"])
+
+    cluster.ask_change(_ADD)
+    assert cluster.world.wait_for(has_learnt, 30.0, step_s=0.1)
+
+
 def test_who_joins_by_a_damaged_member_comes_in_when_that_has_healed(run: Run) -> None:
     """That one tells of no cluster while it waits with its damage, and the connection to it stays."""
     cluster, (leader, damaged, other) = run.cluster, run.roles()

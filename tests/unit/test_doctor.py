@@ -213,8 +213,19 @@ def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
     away = _status(_row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=3)
     assert diagnose(away)[0].what == "3 blobs have no reachable copy: their objects answer 503"
     warning = "3 blobs are damaged on all members"
-    (found,) = diagnose(_status(unreachable_blobs=3, blobs_at_risk=3, warnings=[warning]))
+    (found,) = diagnose(
+        _status(unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=3, warnings=[warning])
+    )
     assert found.what == warning
+
+
+def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
+    """Or that they are not counted yet; never that nothing is wrong."""
+    rows = [_row(name, blobs_owed=3) for name in ("n1", "n2", "n3")]
+    (uncounted,) = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
+    (counted,) = diagnose(_status(*rows, unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=0))
+    assert (uncounted.severity, counted.severity) == (Severity.NOTE, Severity.AT_RISK)
+    assert counted.what.startswith("3 blobs have no good copy")
 
 
 def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
