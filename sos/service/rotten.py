@@ -38,4 +38,7 @@ async def _pass(access: CatalogAccess) -> BadRow | None:
             await access.link.barrier()
             return await access.restore_bodies()
         except Unavailable:
-            await asyncio.sleep(_AGAIN_S)
+            pass
+        except Exception:  # noqa: BLE001 - a worker loop: nobody else would tell, or try again
+            log.error("service.rotten.failed", exc_info=True)
+        await asyncio.sleep(_AGAIN_S)

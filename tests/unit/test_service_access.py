@@ -270,6 +270,28 @@ def test_what_a_start_found_rotten_is_damage_only_if_a_serving_cluster_cannot_he
     assert (not link.damage, not (tmp_path / "rotten").exists()) == (is_put_back, is_put_back)
 
 
+def test_rotten_bodies_are_put_back_after_a_shortage_of_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nobody awaits that task: it ended without a word, and the mark stayed."""
+    monkeypatch.setattr("sos.service.rotten._AGAIN_S", 0)
+    store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
+    run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
+    write_over(store.file, body, b"round")
+    (tmp_path / "rotten").touch()
+    asked = count()
+
+    async def find_original(bad: BadRow) -> bytes:
+        if next(asked) == 0:
+            raise MemoryError
+        return bad.value.replace(b"round", b"sound")
+
+    access = CatalogAccess(RestoringLink(store), StoreViews(store), find_original=find_original)
+    asyncio.run(put_back_rotten(access, tmp_path))
+
+    assert not (tmp_path / "rotten").exists()
+
+
 class BusyLink(DirectLink):
     """Behind every barrier two keys are written again, in one entry."""
 
