@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Any, Final
 
+from sos import suspicion
 from sos.catalog.answers import Result
 from sos.catalog.codec import decode_formation, has_long_report
 from sos.catalog.commands import Command
@@ -108,6 +110,7 @@ class Member:
         self._only_member = only_member
         self._is_new = is_new
         self._is_clock_off = False
+        self._may_be_rotten = True
         self._became_member: Callable[[], None] | None = became_member
         self._loop = asyncio.get_running_loop()
         listed = store.members()
@@ -450,6 +453,14 @@ class Member:
     def has_gateway(self) -> bool:
         """Whether gateway 0, which works on jobs, is there."""
         return self._link.first_gateway() is not None
+
+    def has_rotten_bodies(self) -> bool:
+        """Whether the start found some that are not put back yet. Only a start leaves that mark."""
+        if self._may_be_rotten:
+            with suppress(OSError):
+                catalog = self.data / "catalog"
+                self._may_be_rotten = suspicion.is_suspect(catalog, suspicion.ROTTEN_NAME)
+        return self._may_be_rotten
 
     def take_silent_gateways(self) -> set[int]:
         """Their process ids; as ``LinkServer.take_silent``."""

@@ -62,7 +62,7 @@ class NodeReport:
     applied_index: int
     digests: tuple[tuple[int, bytes], ...]  # (index, digest) of the last common points
     is_disk_low: bool
-    has_gateway: bool
+    has_gateway: bool  # gateway 0 is there, and has no rotten bodies of the start left to put back
     version: str
     free_bytes: int
     # Rises whenever a copy may have gone without a word to the catalog: the leader then compares again.

@@ -54,7 +54,8 @@ class Rounds:
             applied_index=node.raft.applied_index,
             digests=tuple(self._digests.items())[-4:],
             is_disk_low=node.disk.is_low,
-            has_gateway=node.has_gateway,
+            # A leader of any release calls no such member in sync: this one may yet come back empty.
+            has_gateway=node.has_gateway and not node.has_rotten_bodies(),
             version=__version__,
             free_bytes=node.disk.free_bytes,
             doubt=node.doubt,

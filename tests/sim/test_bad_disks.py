@@ -24,7 +24,7 @@ from sos.raft.identity import DataDirectory
 from sos.raft.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import PATHS, Run, _read, _target
-from tests.faults.rot import rot_body
+from tests.faults.rot import rot_body, write_over
 from tests.faults.simdisk import SimDisk
 from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
 from tests.sim.nodes.schedule import listening
@@ -372,6 +372,30 @@ def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other(
         assert counts["core.snapshot.installed install"]
         assert not counts[f"exit_{EXIT_DAMAGE}"]
         run.check_everywhere()
+
+
+@pytest.mark.parametrize(("rotten_bytes", "is_put_back"), [(1, True), (600, False)])
+def test_who_started_with_a_rotten_small_body_is_in_sync_only_once_it_is_whole(
+    run: Run, monkeypatch: pytest.MonkeyPatch, rotten_bytes: int, *, is_put_back: bool
+) -> None:
+    """Else the next member is restarted, and half a minute later two are empty at once."""
+    monkeypatch.setattr("sos.service.rotten._PASSES_MAX", 8)
+    machine, body = run.machine, body_of(1, 3_000)
+    run.put("key", len(body))
+    run.until(run.cluster.is_whole)
+    assert machine.store is not None
+    file, node = machine.store.file, machine.node_id
+    machine.kill()
+    machine.catalog.close()
+    write_over(file, body, bytes(byte ^ 1 for byte in body[:rotten_bytes]))
+    probe(machine.catalog.directory, will_serve=True)
+    machine.may_be_damaged, run.cluster.watch.is_static = True, False
+
+    run.cluster.keep_up(lambda: 0.2)
+    run.until(run.cluster.is_whole)
+
+    assert (machine.node_id == node) == is_put_back
+    run.check_everywhere()
 
 
 def _put_back_catalog(run: Run, writes: int) -> None:
