@@ -457,6 +457,11 @@ class CoreProcess:
             told += self._certificate.warnings()
         if self._member is not None:
             told += alone.warnings(self._config.node, self._member.raft.members)
+        if self._member is not None and self._member.has_rotten_bodies():
+            told.append(
+                "small bodies have rotted in this node's catalog: they are put back once a majority serves, or else it "
+                "comes back empty; wait, and check its disk"
+            )
         if self._member is not None and self._member.raft.is_recovering:
             names = ", ".join(member.name for member in self._member.raft.members.members)
             told.append(f"after `sos recover` the first election needs all survivors: {names}")

@@ -334,13 +334,19 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
         (file,) = node.data.glob("catalog/*/data.mdb")
         rot_body(file, body)
 
-    cluster.start()
+    first, *others = cluster.nodes
+    cluster.start_node(first)
+    cluster.wait(lambda: "have rotted" in first.admin("/status")[1], "it says so while it is alone")
+    for node in others:
+        cluster.start_node(node)
+    cluster.wait_ready(cluster.nodes)
 
     cluster.wait(
         lambda: all("service.rotten.put_back" in one.log_path.read_text() for one in cluster.nodes),
         "they are put back without a read or a scrub",
     )
     for node in cluster.nodes:
+        assert "have rotted" not in node.admin("/status")[1]
         with catalog_view(node) as view:
             assert view.scan_digest() == view.digests().record_sum
     check_all(cluster, bodies)
