@@ -24,6 +24,7 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
     # Until the log holds the survivors' list of a `sos recover`, an election needs all of them.
     needed = len(raft.members.members) if raft.is_recovering else raft.members.majority
     counters = _counters(member)
+    waiting = _waiting_nodes(member)
     return {
         "cluster_id": member.record.cluster_id.hex(),
         "node": member.node,
@@ -32,8 +33,8 @@ def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dic
         "ready": is_ready,
         "is_member": is_member,
         "members": rows,
-        "waiting_nodes": _waiting_nodes(member),
-        "may_come_back": _may_come_back(member, rows),
+        "waiting_nodes": waiting,
+        "may_come_back": _may_come_back(member, rows, waiting),
         "commit_index": raft.commit_index,
         "applied_index": raft.applied_index,
         **leaders_risk(member)._asdict(),
@@ -135,7 +136,9 @@ def _waiting_nodes(member: Member) -> list[dict[str, Any]]:
     return rows
 
 
-def _may_come_back(member: Member, rows: list[dict[str, Any]]) -> list[str]:
+def _may_come_back(
+    member: Member, rows: list[dict[str, Any]], waiting: list[dict[str, Any]]
+) -> list[str]:
     """Names without a row that no person removed: between the two entries that heal them, or left out by a recovery.
 
     Only while the members are an even number: one that is gone for good is not missed once another has its place.
@@ -144,7 +147,7 @@ def _may_come_back(member: Member, rows: list[dict[str, Any]]) -> list[str]:
         return []
     with member.store.view() as view:
         was_leaving = {one.node.partition("@")[0]: one.leaving for one in view.removals()}
-    shown = {row["name"] for row in (*rows, *_waiting_nodes(member))}
+    shown = {row["name"] for row in (*rows, *waiting)}
     return sorted(name for name in was_leaving.keys() - shown if not was_leaving[name])
 
 

@@ -7,7 +7,6 @@ import ssl
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -225,96 +224,91 @@ def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> 
         until(lambda: set(statuses(200 * KIB)) == {b"100"}, "small ones count for less", 20.0)
 
 
-def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_refused(
-    tmp_path: Path,
-) -> None:
-    """Scenario 45: each took a megabyte before the first had its turn, and 400 had the gateway killed."""
-    flags, trust = _tls(tmp_path)
-    upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n" + bytes(MIB)
-    with ExitStack() as stack:
-        cluster = stack.enter_context(
+class _TlsNode:
+    """A running cluster of one with little memory and HTTPS; its connections stay open until ``stack`` ends."""
+
+    def __init__(self, tmp_path: Path, stack: ExitStack) -> None:
+        flags, self._trust = _tls(tmp_path)
+        self._stack = stack
+        self.cluster = stack.enter_context(
             Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
         )
-        cluster.start()
-        (node,) = cluster.nodes
-        clients = [
-            stack.enter_context(trust.wrap_socket(_connect(node), server_hostname=node.host))
-            for _ in range(100)
-        ]
-        before = _peak_bytes(node)
-        with cluster.paused(node):
-            for client in clients:
-                client.setblocking(False)
-                with suppress(ssl.SSLWantWriteError):
-                    client.send(upload)
-        for client in clients:
-            client.settimeout(30)
-            assert client.recv(100).startswith((b"HTTP/1.1 40", b"HTTP/1.1 503"))
+        self.cluster.start()
+        (self.node,) = self.cluster.nodes
 
-        assert _peak_bytes(node) - before < 100 * 128 * KIB
+    def connect(self) -> ssl.SSLSocket:
+        client = self._trust.wrap_socket(_connect(self.node), server_hostname=self.node.host)
+        return self._stack.enter_context(client)
+
+    def send(self, data: bytes) -> ssl.SSLSocket:
+        """On a new connection."""
+        client = self.connect()
+        client.sendall(data)
+        return client
+
+    def begin(self, head: bytes) -> bytes:
+        """The first status that ``head`` gets on a new connection."""
+        return self.send(head).recv(100).split()[1]
+
+    def put_head(self, path: str, size_bytes: int, *headers: tuple[str, str]) -> bytes:
+        return signed_head(
+            ROOT, method="PUT", host=f"{self.node.host}:{self.node.s3_port}", path=path,
+            headers=headers, payload="UNSIGNED-PAYLOAD", content_length=size_bytes,
+        )  # fmt: skip
+
+
+@pytest.fixture
+def https(tmp_path: Path) -> Iterator[_TlsNode]:
+    with ExitStack() as stack:
+        yield _TlsNode(tmp_path, stack)
+
+
+def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_refused(
+    https: _TlsNode,
+) -> None:
+    """Scenario 45: each took a megabyte before the first had its turn, and 400 had the gateway killed."""
+    upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n" + bytes(MIB)
+    clients = [https.connect() for _ in range(100)]
+    before = _peak_bytes(https.node)
+    with https.cluster.paused(https.node):
+        for client in clients:
+            client.setblocking(False)
+            with suppress(ssl.SSLWantWriteError):
+                client.send(upload)
+    for client in clients:
+        client.settimeout(30)
+        assert client.recv(100).startswith((b"HTTP/1.1 40", b"HTTP/1.1 503"))
+
+    assert _peak_bytes(https.node) - before < 100 * 128 * KIB
 
 
 def test_forms_over_tls_are_counted_from_their_heads_and_leave_room_for_uploads(
-    tmp_path: Path,
+    https: _TlsNode,
 ) -> None:
     """Scenario 45: 400 without a key took 360 MiB. Nobody knows whose a form is before its fields have come."""
-    flags, trust = _tls(tmp_path)
     form = (
         b"POST /bucket HTTP/1.1\r\nHost: h\r\nContent-Type: multipart/form-data; boundary=b\r\n"
         b"Content-Length: 8000000\r\nExpect: 100-continue\r\n\r\n"
     )
-    with ExitStack() as stack:
-        cluster = stack.enter_context(
-            Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
-        )
-        cluster.start()
-        (node,) = cluster.nodes
+    begin = https.begin
+    assert begin(https.put_head("/bucket", 0)) == b"200"
 
-        def begin(head: bytes) -> bytes:
-            client = trust.wrap_socket(_connect(node), server_hostname=node.host)
-            stack.enter_context(client).sendall(head)
-            return client.recv(100).split()[1]
+    upload = https.put_head("/bucket/k", 8 * MIB, ("expect", "100-continue"))
+    assert [begin(upload) for _ in range(7)] == [b"100"] * 7  # they take nothing of that half
 
-        put_head = partial(
-            signed_head, ROOT, method="PUT", host=f"{node.host}:{node.s3_port}",
-            payload="UNSIGNED-PAYLOAD",
-        )  # fmt: skip
-        assert begin(put_head(path="/bucket", content_length=0)) == b"200"
+    assert [begin(form) for _ in range(18)] == [b"100"] * 8 + [b"503"] * 10
 
-        expects = (("expect", "100-continue"),)
-        upload = put_head(path="/bucket/k", content_length=8 * MIB, headers=expects)
-        assert [begin(upload) for _ in range(7)] == [b"100"] * 7  # they take nothing of that half
-
-        assert [begin(form) for _ in range(18)] == [b"100"] * 8 + [b"503"] * 10
-
-        assert [begin(upload) for _ in range(2)] == [b"100", b"503"]
+    assert [begin(upload) for _ in range(2)] == [b"100", b"503"]
 
 
-def test_strangers_with_tls_give_way_to_newcomers(tmp_path: Path) -> None:
+def test_strangers_with_tls_give_way_to_newcomers(https: _TlsNode) -> None:
     """Scenario 44: with one byte each they held all places, and came back as soon as their 10 s were over."""
-    flags, trust = _tls(tmp_path)
-    with ExitStack() as stack:
-        cluster = stack.enter_context(
-            Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL])
-        )
-        cluster.start()
-        (node,) = cluster.nodes
-        put_head = partial(
-            signed_head, ROOT, method="PUT", host=f"{node.host}:{node.s3_port}",
-            payload="UNSIGNED-PAYLOAD",
-        )  # fmt: skip
+    oldest = https.send(https.put_head("/bucket", 0))
+    assert oldest.recv(4 * KIB).startswith(b"HTTP/1.1 200")
+    oldest.sendall(https.put_head("/bucket/k", 1))
+    for _ in range(255):
+        https.send(b"G")
 
-        def send(data: bytes) -> ssl.SSLSocket:
-            client = trust.wrap_socket(_connect(node), server_hostname=node.host)
-            stack.enter_context(client).sendall(data)
-            return client
-
-        oldest = send(put_head(path="/bucket", content_length=0))
-        assert oldest.recv(4 * KIB).startswith(b"HTTP/1.1 200")
-        oldest.sendall(put_head(path="/bucket/k", content_length=1))
-        for _ in range(255):
-            send(b"G")
-
-        assert send(put_head(path="/bucket/k", content_length=0)).recv(100).split()[1] == b"200"
-        oldest.sendall(b"a")
-        assert oldest.recv(100).split()[1] == b"200"
+    assert https.begin(https.put_head("/bucket/k", 0)) == b"200"
+    oldest.sendall(b"a")
+    assert oldest.recv(100).split()[1] == b"200"
