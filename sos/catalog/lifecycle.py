@@ -6,21 +6,24 @@ UTC: an age in days is counted from the second it began and rounded up to the ne
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property
 from math import inf
 from typing import Final
 
 from sos.catalog.fields import flag, items, number, tags_from, text
 from sos.catalog.model import Expiry, ObjectRecord
 from sos.catalog.rule_sets import Needs, Ranking, RuleSet, Spans
+from sos.limits import MIB
 from sos.packing import pack, unpack
 
 DAY_MS: Final = 24 * 3600 * 1000
 _LAST_MIDNIGHT_MS: Final = 253_402_214_400_000  # of the year 9999
 _VERSION: Final = 1
+_KEPT_BYTES_MAX: Final = 128 * MIB  # 100 buckets with 1,000 plain rules, 2,000 with 50
 
 
 class FilterForm(Enum):
@@ -189,9 +192,39 @@ def _fields(rule: LifecycleRule) -> tuple[object, ...]:
     )
 
 
-@lru_cache(maxsize=32)  # of the largest each takes 4 MiB; a small one is read in microseconds
+class _Kept:
+    """The rules that were used last, bounded by their memory: a thousand take 12 ms to read, and every write asks."""
+
+    def __init__(self) -> None:
+        self._rules: OrderedDict[bytes, Rules] = OrderedDict()
+        self._size_bytes = 0
+
+    def get(self, data: bytes) -> Rules:
+        rules = self._rules.get(data)
+        if rules is not None:
+            self._rules.move_to_end(data)
+            return rules
+        rules = self._rules[data] = _read_rules(data)
+        self._size_bytes += _memory_bytes(data, rules)
+        while self._size_bytes > _KEPT_BYTES_MAX:
+            self._size_bytes -= _memory_bytes(*self._rules.popitem(last=False))
+        return rules
+
+
+def _memory_bytes(data: bytes, rules: Rules) -> int:
+    """Rather more than they take once they are sorted; measured with tracemalloc."""
+    return 3000 + 7 * len(data) + sum(1100 + 200 * len(rule.tags) for rule in rules)
+
+
+_kept: Final = _Kept()
+
+
 def unpack_rules(data: bytes) -> Rules:
     """Rules from ``pack_rules``. None, for other bytes: apply reads them, and may not fail."""
+    return _kept.get(data)
+
+
+def _read_rules(data: bytes) -> Rules:
     try:
         version, rules = items(unpack(data))
         if version != _VERSION:

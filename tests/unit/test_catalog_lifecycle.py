@@ -177,6 +177,18 @@ def test_other_bytes_are_no_rules() -> None:
         unpack_rules(data[:at] + bytes([data[at] ^ 0x55]) + data[at + 1 :])
 
 
+def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
+    """Writes in turn into 33 buckets had each read its rules anew, in apply: that cost elections."""
+    documents = [pack_rules([rule(days=days)]) for days in range(1, 100)]
+    first = [unpack_rules(data) for data in documents]
+    assert all(unpack_rules(data) is rules for data, rules in zip(documents, first, strict=True))
+
+    for filler in "abc":
+        unpack_rules(pack_rules([rule(prefix=filler * 8_000_000)]))
+        assert unpack_rules(documents[0]) is first[0], "what is in use stays"
+    assert unpack_rules(documents[1]) is not first[1]
+
+
 # --- a bucket under rules ---------------------------------------------------------------------------
 class Bed:
     """A catalog, and the walk over it on a clock that the test moves."""
