@@ -18,7 +18,8 @@ SECOND: Final = 2  # multipart uploads, versions, tags, bucket settings, limited
 THIRD: Final = 3  # accounts, and what a gateway of the second would overlook: access settings, lifecycle, locks
 FOURTH: Final = 4  # small bodies in whole pages of the catalog
 FIFTH: Final = 5  # numbers of commands, and so version ids, never come again after `sos recover`
-LEVEL: Final = FIFTH  # the highest this build applies
+SIXTH: Final = 6  # the uploads of a deleted bucket go by and by
+LEVEL: Final = SIXTH  # the highest this build applies
 UNKNOWN: Final = 1 << 16  # of what this build does not know: above every level there is
 
 

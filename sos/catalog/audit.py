@@ -146,8 +146,10 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
     """A row about multipart uploads, or about nothing that is added up."""
     table = row_key[: keys.PREFIX_BYTES]
     if table == keys.UPLOAD:
-        upload_records.decode_upload(row_key, value)
+        record = upload_records.decode_upload(row_key, value)
         totals.uploads += 1
+        if transaction.get(keys.abandoned_key(record.bucket_id)) is not None:
+            totals.uploads_of_buckets += 1  # its bucket went, and the counter with it
     elif table in (keys.UPLOADS_OF, keys.UPLOADS_OF_DEEP):
         if not is_pointer(row_key, keys.UPLOADS_OF):
             uploads = upload_records.decode_uploads_of(row_key, value)

@@ -69,7 +69,7 @@ from sos.catalog.fields import (
     version_or_none,
 )
 from sos.catalog.model import AccountId, BucketSetting, Checksum, ObjectLock, Versioning
-from sos.levels import FIFTH, FIRST, FOURTH, SECOND, THIRD, UNKNOWN
+from sos.levels import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, UNKNOWN
 from sos.packing import PackingError, pack, unpack
 
 _Value = TypeVar("_Value")
@@ -197,6 +197,8 @@ def _create_bucket_fields(c: CreateBucket) -> tuple[object, ...]:
 
 def _delete_bucket_fields(c: DeleteBucket) -> tuple[object, ...]:
     plain = (c.access_key, c.bucket)
+    if c.abandons_uploads:
+        return (2, 3, *plain, c.access_epoch)
     return (2, 2, *plain, c.access_epoch) if c.access_epoch else (2, 1, *plain)
 
 
@@ -602,6 +604,7 @@ _COMMANDS: Final[dict[tuple[int, int], Callable[[list[Any]], Command]]] = {
     (30, 2): _put_bucket_setting,
     (1, 2): _create_bucket,
     (2, 2): _delete_bucket,
+    (2, 3): lambda fields: replace(_delete_bucket(fields), abandons_uploads=True),
     (4, 3): _copy_object,
     (9, 3): _create_access_key,
     (40, 1): _create_account,
@@ -625,7 +628,7 @@ _OF_THIRD: Final = frozenset(
 )
 COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
     (tag, version): FIRST if version == 1 and tag <= 10 else SECOND for tag, version in _COMMANDS
-} | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH, (12, 2): FIFTH}
+} | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH, (12, 2): FIFTH, (2, 3): SIXTH}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
 _DELETES_TAGS: Final = (bytes([6]), bytes([34]))  # DeleteObjects, and a delete that bypasses locks

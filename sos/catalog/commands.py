@@ -41,9 +41,12 @@ class CreateBucket:
 
 @value()
 class DeleteBucket:
+    """``abandons_uploads``: those in progress end now, but their rows go with later entries (docs/decisions/0113)."""
+
     access_key: AccessKeyId
     bucket: str
     access_epoch: int = 0
+    abandons_uploads: bool = False
 
 
 @value()

@@ -55,6 +55,7 @@ PART: Final = b"\x63" + _SCOPE
 MANIFEST: Final = b"\x64" + _SCOPE
 FINISHED_UPLOAD: Final = b"\x65" + _SCOPE
 RELEASING: Final = b"\x66" + _SCOPE
+ABANDONED: Final = b"\x67" + _SCOPE
 PREFIX_BYTES: Final = len(META)
 INLINE_KEY_BYTES: Final = PREFIX_BYTES + 16  # an inline body's; what follows is the end of the body
 
@@ -102,6 +103,7 @@ TABLES: Final = {
     MANIFEST[0]: "manifests",
     FINISHED_UPLOAD[0]: "finished_uploads",
     RELEASING[0]: "releasing",
+    ABANDONED[0]: "abandoned",
 }
 
 
@@ -256,6 +258,10 @@ def finished_upload_key(upload: UploadId) -> bytes:
 
 def releasing_key(upload: UploadId) -> bytes:
     return RELEASING + upload
+
+
+def abandoned_key(bucket_id: int) -> bytes:
+    return ABANDONED + _U64.pack(bucket_id)
 
 
 def behind(table: bytes) -> bytes:

@@ -191,3 +191,8 @@ def decode_finished_upload(row_key: bytes, value: bytes) -> FinishedUpload:
 def encode_releasing() -> bytes:
     """An upload whose parts are being let go, some with each entry; the key says which."""
     return pack((65, 1))
+
+
+def encode_abandoned() -> bytes:
+    """A deleted bucket whose uploads go, some with each entry; the key says which."""
+    return pack((74, 1))

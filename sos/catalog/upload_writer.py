@@ -1,12 +1,13 @@
 """Rows of multipart uploads, of parts and of manifests, inside one write transaction.
 
 Parts of objects that are gone are let go in portions, some with each entry: ten thousand at once, or a thousand objects
-of as many in one DeleteObjects, would stop every node for seconds.
+of as many in one DeleteObjects, would stop every node for seconds. So do the uploads of a deleted bucket that had thousands.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from typing import Any, ClassVar, Final
 
 from sos.catalog import keys, upload_records
@@ -17,7 +18,7 @@ from sos.catalog.records import State
 from sos.catalog.rules import view as writes
 from sos.catalog.rules.blob import References
 from sos.catalog.writer import RowWriter
-from sos.limits import FINISHED_UPLOAD_MS, PARTS_RELEASED_MAX
+from sos.limits import FINISHED_UPLOAD_MS, PARTS_RELEASED_MAX, UPLOADS_DROPPED_MAX
 
 _PURGED_WITH_EACH: Final = 2  # more than one: old rows shrink while new ones come
 
@@ -29,9 +30,10 @@ class UploadWriter(RowWriter):
         super().__init__(transaction, state)
         self._release_left = 0
         self._is_releasing = self._first_key(keys.RELEASING) is not None
+        self._has_abandoned = self._first_key(keys.ABANDONED) is not None
 
     def _go_on_releasing(self) -> None:
-        """With each entry: parts that could not be let go with the entry that released them."""
+        """With each entry: parts that could not be let go with the entry that released them, then abandoned uploads."""
         self._release_left = PARTS_RELEASED_MAX
         while self._is_releasing and self._release_left:
             row_key = self._first_key(keys.RELEASING)
@@ -39,6 +41,17 @@ class UploadWriter(RowWriter):
                 self._is_releasing = False
             elif self._release(UploadId(row_key[keys.PREFIX_BYTES :])):
                 self._take(row_key)
+        if self._has_abandoned and self._release_left:
+            self._go_on_abandoning()
+
+    def _go_on_abandoning(self) -> None:
+        row_key = self._first_key(keys.ABANDONED)
+        if row_key is None:
+            self._has_abandoned = False
+            return
+        bucket_id = int.from_bytes(row_key[keys.PREFIX_BYTES :], "big")
+        if self._drop_some(bucket_id, UPLOADS_DROPPED_MAX) < UPLOADS_DROPPED_MAX:
+            self._take(row_key)
 
     def _release_parts(self, write: writes.ReleaseParts) -> None:
         if not self._release(write.upload):
@@ -105,11 +118,19 @@ class UploadWriter(RowWriter):
             self._take(row_key)
 
     def _drop_uploads(self, write: writes.DropUploads) -> None:
-        page = self.uploads_of_bucket(write.bucket_id)
-        for key, uploads in page:
-            for upload in uploads:
-                self._remove_upload(write.bucket_id, key, upload)
-                self._release_parts(writes.ReleaseParts(upload))
+        self._drop_some(write.bucket_id, None)
+
+    def _abandon_uploads(self, write: writes.AbandonUploads) -> None:
+        self._add(keys.abandoned_key(write.bucket_id), upload_records.encode_abandoned())
+        self._has_abandoned = True
+
+    def _drop_some(self, bucket_id: int, limit: int | None) -> int:
+        """Remove the first uploads of a bucket that is gone, and release their parts; how many."""
+        uploads = list(islice(self.uploads_of_bucket(bucket_id), limit))
+        for key, upload in uploads:
+            self._remove_upload(bucket_id, key, upload)
+            self._release_parts(writes.ReleaseParts(upload))
+        return len(uploads)
 
     # --- parts ------------------------------------------------------------------------------------
     def _put_part(self, write: writes.PutPart) -> None:
@@ -128,6 +149,7 @@ class UploadWriter(RowWriter):
         writes.AddUpload: _add_upload,
         writes.FinishUpload: _finish_upload,
         writes.DropUploads: _drop_uploads,
+        writes.AbandonUploads: _abandon_uploads,
         writes.PutPart: _put_part,
         writes.RemovePart: _remove_part,
         writes.PutManifest: _put_manifest,

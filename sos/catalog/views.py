@@ -157,12 +157,11 @@ class RowReader:
         """What became of an upload, for a day."""
         return self._row(keys.finished_upload_key(upload), upload_records.decode_finished_upload)
 
-    def uploads_of_bucket(self, bucket_id: int) -> list[tuple[bytes, tuple[UploadId, ...]]]:
-        """Key and uploads in progress, by key."""
-        rows = rows_from(self._transaction, bucket_id, b"", keys.UPLOADS)
-        return [
-            (key, upload_records.decode_uploads_of(row_key, value)) for key, row_key, value in rows
-        ]
+    def uploads_of_bucket(self, bucket_id: int) -> Iterator[tuple[bytes, UploadId]]:
+        """Each upload in progress behind its key, by key."""
+        for key, row_key, value in rows_from(self._transaction, bucket_id, b"", keys.UPLOADS):
+            for upload in upload_records.decode_uploads_of(row_key, value):
+                yield key, upload
 
     def part(self, upload: UploadId, number: int) -> PartRecord | None:
         """One part of an upload or of the object that it became."""
@@ -444,8 +443,9 @@ class View(RowReader):
         return records.decode_blob(cursor.key(), cursor.value()).blob
 
     def is_releasing(self) -> bool:
-        """Whether parts of an upload wait for later entries to let go of them (docs/decisions/0044)."""
-        return next(self._rows(keys.RELEASING, keys.RELEASING), None) is not None
+        """Whether parts or uploads wait for later entries to let go of them (docs/decisions/0044, 0113)."""
+        tables = (keys.RELEASING, keys.ABANDONED)
+        return any(next(self._rows(table, table), None) is not None for table in tables)
 
     def is_counted(self, node: NodeId, blob: BlobId) -> bool:
         """Whether ``blob`` stands among what ``node`` holds or owes. True also if there is nothing to count."""

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from sos.catalog.answers import Rejection
 from sos.catalog.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
 from sos.catalog.model import CANONICAL_ID, AccountId, account_number
+from sos.errors import NotYet
+from sos.limits import UPLOADS_AT_ONCE_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Set
@@ -42,7 +46,12 @@ class BucketService:
 
     async def delete(self, access_key: AccessKeyId, bucket: str) -> Result:
         """Delete ``bucket`` if it is empty, or the rejection."""
-        return await self._access.propose(DeleteBucket(access_key=access_key, bucket=bucket))
+        command = DeleteBucket(access_key=access_key, bucket=bucket)
+        if self._access.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
+            # Only then: this takes the way back to an older release. While one runs, all go at once.
+            with suppress(NotYet):
+                return await self._access.propose(replace(command, abandons_uploads=True))
+        return await self._access.propose(command)
 
     async def check(self, access_key: AccessKeyId, bucket: str) -> Rejection | None:
         """Why any request about ``bucket`` would be refused now; None: go on."""
@@ -190,6 +199,12 @@ class BucketService:
             )
 
         return await self._access.read(query)
+
+
+def _has_only_many_uploads(bucket: BucketRecord | None) -> bool:
+    if bucket is None or bucket.object_count or bucket.version_count:
+        return False
+    return bucket.upload_count > UPLOADS_AT_ONCE_MAX
 
 
 def _is_account(view: View, name: str) -> bool:

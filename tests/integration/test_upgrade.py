@@ -213,7 +213,7 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(
         REPOSITORY / "sos", tree / "sos", ignore=shutil.ignore_patterns("__pycache__", "*.pyc")
     )
-    _patch(tree / "sos" / "levels.py", "\nLEVEL: Final = FIFTH", f"\nLEVEL: Final = {NEXT}")
+    _patch(tree / "sos" / "levels.py", "\nLEVEL: Final = SIXTH", f"\nLEVEL: Final = {NEXT}")
     commands = tree / "sos" / "catalog" / "command_codec.py"
     _patch(commands, "return (5, 1, *plain)", "return (5, 9, *plain)")
     _patch(

@@ -251,6 +251,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "raise_sweep_floor": RaiseSweepFloor(floor_index=77),
     "raise_level": RaiseLevel(),
+    "delete_bucket_3": DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True),
     "create_access_key": CreateAccessKey(
         access_key=AccessKeyId("AKIANEW"), secret_key="secret", created_ms=1
     ),

@@ -30,7 +30,7 @@ from sos.catalog.model import (
     UploadId,
 )
 from sos.catalog.store import CatalogStore
-from sos.limits import FINISHED_UPLOAD_MS, PART_BYTES_MIN, PARTS_RELEASED_MAX
+from sos.limits import FINISHED_UPLOAD_MS, PART_BYTES_MIN, PARTS_RELEASED_MAX, UPLOADS_DROPPED_MAX
 from tests.unit.catalog_samples import (
     ROOT,
     Log,
@@ -122,6 +122,15 @@ class Catalog:
         assert record is not None
         return record
 
+    def check(self) -> None:
+        problems: list[tuple[str, str]] = []
+        with self.store.view() as view:
+            assert view.scan_digest() == view.digests().record_sum
+            transaction = view._transaction
+            assert audit(transaction, lambda *found: problems.append(found), lambda _: None), (
+                problems
+            )
+
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Iterator[Catalog]:
@@ -130,11 +139,7 @@ def catalog(tmp_path: Path) -> Iterator[Catalog]:
     catalog = Catalog(store, Log())
     run(store, catalog.log, create_bucket())
     yield catalog
-    problems: list[tuple[str, str]] = []
-    with store.view() as view:
-        assert view.scan_digest() == view.digests().record_sum
-        transaction = view._transaction
-        assert audit(transaction, lambda *found: problems.append(found), lambda _: None), problems
+    catalog.check()
     store.close()
 
 
@@ -313,6 +318,37 @@ def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalo
 
     assert result == Done()
     assert calls < 200 * count
+
+
+def test_abandoned_uploads_end_at_once_and_go_with_the_entries_that_follow(
+    catalog: Catalog,
+) -> None:
+    """Fifty thousand in one entry cost an election. A new bucket of the same name has none of them."""
+    keys = ["a"] * UPLOADS_DROPPED_MAX + ["a", "k" * 900, "k"]
+    uploads = [catalog.create(key) for key in keys]
+    catalog.part(uploads[0], 1, big(1), key="a")
+    catalog.part(uploads[-1], 1, big(2))
+
+    def state() -> tuple[int, int, bool]:
+        catalog.check()
+        with catalog.store.view() as view:
+            left = sum(view.upload(upload) is not None for upload in uploads)
+            return left, view.counters().blob_count, view.is_releasing()
+
+    assert (
+        catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True)) == Done()
+    )
+    assert state() == (len(uploads), 2, True)
+    abort = AbortUpload(
+        access_key=ROOT, bucket="bucket", key="k", upload=uploads[-1], aborted_ms=NOW
+    )
+    assert run(catalog.store, catalog.log, create_bucket(), abort)[1] is Rejection.NO_SUCH_UPLOAD
+    assert state() == (3, 1, True)
+    own = catalog.create()
+    assert state() == (0, 0, False)
+    with catalog.store.view() as view:
+        page = view.list_uploads(catalog.bucket().bucket_id, limit=10)
+    assert [record.upload for record in page.uploads] == [own]
 
 
 def test_a_complete_that_is_refused_reads_no_more_parts_than_it_lists(catalog: Catalog) -> None:

@@ -99,6 +99,7 @@ def test_every_command_has_the_level_of_its_release() -> None:
     """A command without a level would enter the log of a cluster that cannot apply it."""
     found = {name: command_level(encode_command(command)) for name, command in COMMANDS.items()}
     assert found.pop("raise_level") == FOURTH
+    assert found.pop("delete_bucket_3") == levels.SIXTH
     assert set(found.values()) == {FIRST}
     assert {command_level(encode_command(command)) for command in SECOND_COMMANDS.values()} == {
         SECOND

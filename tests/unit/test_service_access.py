@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from dataclasses import replace
 from itertools import count
 from math import inf
 from pathlib import Path
@@ -12,14 +13,16 @@ from typing import Any, cast
 
 import pytest
 
-from sos.catalog.answers import KeyPage
-from sos.catalog.commands import CreateAccount
+from sos.catalog.answers import Done, KeyPage, Rejection, Result
+from sos.catalog.commands import CreateAccount, CreateUpload
 from sos.catalog.environment import READERS_MAX
-from sos.catalog.model import AccountId, account_number
+from sos.catalog.model import AccountId, StoredHeaders, account_number
 from sos.catalog.store import CatalogStore
 from sos.catalog.views import View
 from sos.clock import ManualClock
 from sos.errors import BadRow, Corruption, Unavailable
+from sos.levels import SIXTH
+from sos.limits import UPLOADS_AT_ONCE_MAX
 from sos.link.protocol import Barrier
 from sos.service.access import CatalogAccess
 from sos.service.buckets import BucketService
@@ -31,6 +34,7 @@ from tests.unit.catalog_samples import (
     Log,
     blob_id,
     create_bucket,
+    delete,
     formation,
     inline_body,
     put,
@@ -332,4 +336,35 @@ def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
     unknown = {team[:-1] + "b", root[:16] + "e" * 48, team[:32], "0" * 12}
 
     assert asyncio.run(buckets.find_accounts(ROOT, known | unknown)) == frozenset(known)
+    store.close()
+
+
+def test_only_a_bucket_that_goes_with_thousands_of_uploads_takes_a_new_level(
+    tmp_path: Path,
+) -> None:
+    """From then on there is no way back to an older release."""
+    store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
+    upload = CreateUpload(
+        access_key=ROOT,
+        bucket="many",
+        key="",
+        random=bytes(8),
+        initiated_ms=1,
+        headers=StoredHeaders(),
+    )
+    uploads = [replace(upload, key=str(number)) for number in range(UPLOADS_AT_ONCE_MAX + 1)]
+    run(store, log, create_bucket("many"), *uploads, replace(put("k"), bucket="many"))
+    run(store, log, create_bucket("few"), replace(uploads[0], bucket="few"))
+    link = DirectLink(store)
+    buckets = BucketService(CatalogAccess(link, StoreViews(store)), ManualClock())
+
+    def deleted(bucket: str) -> tuple[Result, bool]:
+        result = asyncio.run(buckets.delete(ROOT, bucket))
+        with store.view() as view:
+            return result, view.level() == SIXTH
+
+    assert deleted("few") == (Done(), False)
+    assert deleted("many") == (Rejection.BUCKET_NOT_EMPTY, False)
+    asyncio.run(link.propose(replace(delete("k"), bucket="many")))
+    assert deleted("many") == (Done(), True)
     store.close()

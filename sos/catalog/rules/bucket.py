@@ -23,6 +23,7 @@ from sos.catalog.model import (
 )
 from sos.catalog.rules.key import account_of
 from sos.catalog.rules.view import (
+    AbandonUploads,
     CatalogView,
     Decision,
     DropUploads,
@@ -121,7 +122,8 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         if bucket.configured >> setting.value & 1
     )
     if bucket.upload_count:
-        writes.append(DropUploads(bucket.bucket_id))
+        ending = AbandonUploads if command.abandons_uploads else DropUploads
+        writes.append(ending(bucket.bucket_id))
     return Decision(Done(), writes)
 
 

@@ -172,6 +172,13 @@ class DropUploads:
 
 
 @value(kw_only=False)
+class AbandonUploads:
+    """As ``DropUploads``, but some with each entry: no request finds them without their bucket."""
+
+    bucket_id: int
+
+
+@value(kw_only=False)
 class PutPart:
     upload: UploadId
     record: PartRecord
@@ -290,6 +297,7 @@ Write = (
     | AddUpload
     | FinishUpload
     | DropUploads
+    | AbandonUploads
     | PutPart
     | RemovePart
     | PutManifest
