@@ -15,7 +15,6 @@ import os
 import sys
 from contextlib import closing
 from pathlib import Path
-from typing import Final
 
 from sos import suspicion
 from sos.catalog import keys
@@ -33,12 +32,9 @@ from sos.catalog.free_pages import check_pages
 from sos.catalog.model import NodeId
 from sos.catalog.reader import CatalogReader
 from sos.catalog.seeking import is_small_body
-from sos.catalog.store import check_format, check_sum, verify_snapshot
+from sos.catalog.store import SCANNED_BYTES_MAX, check_format, check_sum, verify_snapshot
 from sos.catalog.views import View
 from sos.errors import EXIT_DAMAGE, BadRow, Corruption, MadeByNewer
-from sos.limits import GIB
-
-SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s for ten thousand
 
 
 def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:

@@ -40,12 +40,22 @@ from sos.catalog.records import State
 from sos.catalog.restoring import restore
 from sos.catalog.views import View, open_view
 from sos.disk import telling_full
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, EXIT_SHORT, BadRow, Corruption, FatalStop
+from sos.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_SHORT,
+    BadRow,
+    Corruption,
+    FatalStop,
+    Unavailable,
+)
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
-from sos.limits import DEDUPE_ENTRIES
+from sos.limits import DEDUPE_ENTRIES, GIB
 from sos.packing import PackingError
 
+SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s for ten thousand
 _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
@@ -222,13 +232,35 @@ class CatalogStore:
         except Corruption as error:
             raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
         except (AssertionError, PackingError) as error:
+            self._abort()
+            if (damage := self._find_damage()) is not None:
+                raise FatalStop(f"{damage} (so: {error})", exit_code=EXIT_DAMAGE) from error
             raise FatalStop(f"catalog: {error}", exit_code=EXIT_BUG) from error
         else:
             self._is_failed = False
         finally:
-            if self._is_failed and self._batch is not None:
-                self._batch.abort()
-                self._batch = None
+            if self._is_failed:
+                self._abort()
+
+    def _abort(self) -> None:
+        if self._batch is not None:
+            self._batch.abort()
+            self._batch = None
+
+    def _find_damage(self) -> Corruption | None:
+        """What would explain a broken invariant: a rotten key hides rows unnoticed once new ones stand beside it (decision 113).
+
+        A large catalog is left to the next start. Without a find it is a bug, which must not have all members emptied.
+        """
+        try:
+            if used_bytes(self._environment) <= SCANNED_BYTES_MAX:
+                with self.view() as view:
+                    check_sum(view, self.file)
+        except Corruption as damage:
+            return damage
+        except (Unavailable, LmdbError):
+            return None
+        return None
 
     # --- reads ------------------------------------------------------------------------------------
     @property

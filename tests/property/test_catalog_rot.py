@@ -189,6 +189,22 @@ def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path
     _ends_damaged(store, log, put("second"))
 
 
+def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStore, Log]:
+    """Nine blobs. The key of the last has grown beyond the ids that come next."""
+    store, log = CatalogStore.create(catalog, formation()), Log()
+    run(store, log, create_bucket(), *(put(_name(n), body(n)) for n in range(9)))
+    _rot_key(catalog, (keys.blob_key if body is blob_body else keys.inline_key)(blob_id(8)))
+    return store, log
+
+
+def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Path) -> None:
+    """Scenario 50: the search ended between two sound rows, and the node stayed down as for a bug."""
+    store, log = _misleading(tmp_path, inline_body)
+    run(store, log, put("new", inline_body(10)))
+
+    _ends_damaged(store, log, delete(_name(8)))
+
+
 def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1) -> None:
     """In place: the store has the file open."""
     rotten = bytearray(row_key)
