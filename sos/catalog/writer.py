@@ -139,7 +139,7 @@ class RowWriter(RowReader):
 
     def _replace(self, row_key: bytes, body: bytes) -> None:
         """Write a row that may be there."""
-        self._overwrite(row_key, self._get(row_key), body)
+        self._overwrite(row_key, self._value(row_key), body)
 
     def _overwrite(self, row_key: bytes, before: bytes | None, body: bytes) -> None:
         """Write a row in place of its value ``before``."""
@@ -163,14 +163,11 @@ class RowWriter(RowReader):
 
     def _first_key(self, table: bytes) -> bytes | None:
         """The first key of a table."""
-        cursor = self._transaction.cursor()
-        if not cursor.set_range(table):
+        row = next(self._rows(table, table), None)
+        if row is None:
             return None
-        row_key = cursor.key()
-        if not row_key.startswith(table):
-            return None
-        records.unseal(row_key, cursor.value())  # what such a key names is let go
-        return row_key
+        records.unseal(*row)  # what such a key names is let go
+        return row[0]
 
     # --- writes of rules --------------------------------------------------------------------------
     def _write_bucket(self, write: writes.PutBucket) -> None:
@@ -265,7 +262,10 @@ class RowWriter(RowReader):
 
     def _add_blob(self, write: writes.AddBlob) -> None:
         record = write.record
-        self._add(keys.blob_key(record.blob), records.encode_blob(record))
+        row_key = keys.blob_key(record.blob)
+        # Beside a rotten key the new row would end searches as a sound one, and the sweep unlink what they miss.
+        check_absent(self._transaction, row_key)
+        self._add(row_key, records.encode_blob(record))
         self.state.blob_count += 1
         self.state.blob_bytes += record.size_bytes
 

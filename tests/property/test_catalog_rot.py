@@ -12,6 +12,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -19,9 +20,10 @@ import lmdb
 import pytest
 
 from sos.catalog import keys
-from sos.catalog.commands import Command
+from sos.catalog.codec import encode_members
+from sos.catalog.commands import Command, PutBucketSetting
 from sos.catalog.free_pages import check_pages
-from sos.catalog.model import BlobId, Body
+from sos.catalog.model import BlobId, Body, BucketSetting
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader
 from sos.catalog.store import CatalogStore
@@ -29,6 +31,8 @@ from sos.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.suspicion import suspect
 from tests.faults.pages import free_number, free_root
 from tests.unit.catalog_samples import (
+    NODES,
+    ROOT,
     Log,
     blob_body,
     blob_id,
@@ -203,6 +207,39 @@ def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Pa
     run(store, log, put("new", inline_body(10)))
 
     _ends_damaged(store, log, delete(_name(8)))
+
+
+def test_no_new_blob_comes_between_a_search_and_a_rotten_key(tmp_path: Path) -> None:
+    """P13: the blob before it had no row then, for certain, and the sweep unlinked its file."""
+    store, log = _misleading(tmp_path, blob_body)
+
+    _ends_damaged(store, log, put("new", blob_body(10)))
+
+
+def test_a_rotten_key_does_not_end_the_dropping_of_an_owed_list(tmp_path: Path) -> None:
+    """Scenario 50: the rest of the list stayed on this member alone, and its digest differed."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket(), put("key", blob_body(1, NODES[:2])))
+    _rot_key(tmp_path, keys.owed_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
+
+    with closing(store), pytest.raises(FatalStop) as stopped:
+        store.apply([log.payload(encode_members(formation(2).members))])
+
+    assert stopped.value.exit_code == EXIT_DAMAGE
+
+
+def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
+    """Scenario 50: what is replaced without having been read; the record sum counted both."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    setting = PutBucketSetting(
+        access_key=ROOT, bucket="bucket", setting=BucketSetting.CORS, document=b"rules"
+    )
+    run(store, log, create_bucket(), setting)
+    with store.view() as view:
+        (bucket,) = view.buckets()
+    _rot_key(tmp_path, keys.setting_key(bucket.bucket_id, BucketSetting.CORS))
+
+    _ends_damaged(store, log, replace(setting, document=b"other rules"))
 
 
 def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1) -> None:
