@@ -25,7 +25,7 @@ from sos.catalog.fields import (
     lock_from,
     tags_from,
 )
-from sos.catalog.keys import INLINE_KEY_BYTES, describe
+from sos.catalog.keys import INLINE_KEY_BYTES, PREFIX_BYTES, describe
 from sos.catalog.model import (
     NULL_VERSION,
     AccessKeyId,
@@ -447,11 +447,11 @@ def encode_access_key(record: AccessKeyRecord) -> bytes:
 _PLAIN_ACCESS_KEY: Final = ("", AccountId(""), False, (), ())
 
 
-def decode_access_key(access_key: AccessKeyId, row_key: bytes, value: bytes) -> AccessKeyRecord:
+def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
     _, _, secret_key, root, enabled, created_ms, *more = unseal_fields(row_key, value, 41, 4, 9)
     name, account, read_only, buckets, prefixes = more or _PLAIN_ACCESS_KEY
     return AccessKeyRecord(
-        access_key=access_key,
+        access_key=AccessKeyId(row_key[PREFIX_BYTES:].decode()),
         secret_key=secret_key,
         root=root,
         enabled=enabled,

@@ -236,8 +236,7 @@ class RowReader:
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """The access key with this id, also a revoked one."""
-        decode = partial(records.decode_access_key, access_key)
-        return self._row(keys.access_key_key(access_key), decode)
+        return self._row(keys.access_key_key(access_key), records.decode_access_key)
 
     def account(self, number: str) -> AccountRecord | None:
         """The account with this number (``account_number``); the root account has no record."""
@@ -342,12 +341,8 @@ class View(RowReader):
 
     def access_keys(self, *, after: str = "", limit: int) -> list[AccessKeyRecord]:
         """Access keys by id, revoked ones too."""
-        start = keys.PREFIX_BYTES
         rows = self._rows(keys.ACCESS_KEY, keys.access_key_key(AccessKeyId(after)) + b"\0")
-        return [
-            records.decode_access_key(AccessKeyId(row_key[start:].decode()), row_key, value)
-            for row_key, value in islice(rows, limit)
-        ]
+        return [records.decode_access_key(*row) for row in islice(rows, limit)]
 
     def accounts(self, *, after: str = "", limit: int) -> list[AccountRecord]:
         """Accounts by number, without the root one."""
@@ -544,7 +539,8 @@ class View(RowReader):
     ) -> Iterator[tuple[str, ObjectRecord]]:
         """By key, the newest first."""
         for key, row_key, value in rows_from(self._transaction, bucket_id, after.encode()):
-            name, current = key.decode(), records.decode_object(row_key, value)
+            current = records.decode_object(row_key, value)  # first: a rotten key may be no text
+            name = key.decode()
             if name != after or current.order < order:
                 yield name, current
             if current.older:

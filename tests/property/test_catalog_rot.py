@@ -242,10 +242,25 @@ def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
     _ends_damaged(store, log, replace(setting, document=b"other rules"))
 
 
-def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1) -> None:
+def test_a_key_that_is_no_text_any_more_is_damage(tmp_path: Path) -> None:
+    """Scenario 50: it was decoded before it was checked, so a list of keys or the scrub failed as for a bug."""
+    with closing(CatalogStore.create(tmp_path, formation())) as store:
+        run(store, Log(), create_bucket(), put("first"), put("the-object"), put("then"))
+        _rot_key(tmp_path, b"the-object", bit=0x80)
+        _rot_key(tmp_path, keys.access_key_key(ROOT), bit=0x80)
+
+        with store.view() as view:
+            (bucket,) = view.buckets()
+            with pytest.raises(Corruption):
+                view.access_keys(limit=9)
+            with pytest.raises(Corruption):
+                view.objects_of(bucket.bucket_id, set(), ("", 0), 9)
+
+
+def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1, bit: int = 0x40) -> None:
     """In place: the store has the file open."""
     rotten = bytearray(row_key)
-    rotten[at] ^= 0x40
+    rotten[at] ^= bit
     with (catalog / "1" / "data.mdb").open("r+b") as file:
         for found in re.finditer(re.escape(row_key), file.read()):
             os.pwrite(file.fileno(), rotten, found.start())

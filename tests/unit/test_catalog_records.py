@@ -175,7 +175,7 @@ CASES: dict[str, Case] = {
     "access_key_2": (
         keys.access_key_key(AccessKeyId("KEY")),
         records.encode_access_key(KEY_OF_TWO),
-        lambda row_key, value: records.decode_access_key(AccessKeyId("KEY"), row_key, value),
+        records.decode_access_key,
         KEY_OF_TWO,
     ),
     "setting": (
@@ -284,7 +284,7 @@ CASES: dict[str, Case] = {
     "access_key": (
         keys.access_key_key(AccessKeyId("KEY")),
         records.encode_access_key(KEY),
-        lambda row_key, value: records.decode_access_key(AccessKeyId("KEY"), row_key, value),
+        records.decode_access_key,
         KEY,
     ),
     "account": (
