@@ -12,7 +12,7 @@ from random import Random
 from typing import Final, assert_never
 
 from sos.clock import Clock, IdSource
-from sos.errors import EXIT_BUG, EXIT_DISK, FatalStop
+from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,
@@ -605,6 +605,8 @@ class RaftNode:
             action()
         except FatalStop:
             raise
+        except Corruption as error:
+            raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
         except OSError as error:
             raise FatalStop(f"raft: {error}", exit_code=EXIT_DISK) from error
         except Exception as error:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from sos.errors import EXIT_DISK, FatalStop
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.raft.api import (
     Applied,
     LogDetached,
@@ -376,6 +376,25 @@ def test_an_apply_that_raises_stops_the_process(monkeypatch: pytest.MonkeyPatch)
 
     assert [stop.exit_code for stop in stops] == [70]
     assert bed.checker.acked_max == acked
+
+
+def test_damage_that_a_listener_meets_is_no_bug() -> None:
+    """Scenario 50: the core reads its catalog when a barrier passes, and that is within a turn."""
+    bed, leader, _ = _ready()
+    codes: list[int] = []
+
+    def note(host: Host, stop: FatalStop) -> bool:
+        codes.append(stop.exit_code)
+        return True
+
+    def read(index: int | None) -> None:
+        raise Corruption("a rotten key")
+
+    bed.may_stop = note
+    _raft(leader).barrier(read)
+    bed.world.run_for(0.5)
+
+    assert codes == [EXIT_DAMAGE]
 
 
 def test_an_error_of_the_disk_stops_the_process() -> None:
