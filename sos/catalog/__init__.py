@@ -29,7 +29,7 @@ The core (single writer; one thread at a time; not fork-safe):
 A gateway (read-only; own process):
     CatalogReader(directory)    reader.view(index=0, generation=0) -> View (context manager; raises ViewBehind)
     View: generation, applied_index, applied_term, bucket(name), buckets(), object(bucket_id, key),
-        inline_body(blob), blob(blob), holders(blob), access_key(id), access_keys(limit), members(), formation(),
+        inline_body(blob), blob(blob), blob_file(blob), holders(blob), access_key(id), access_keys(limit), members(), formation(),
         list_keys(bucket_id, prefix=, delimiter=, after=, limit=) -> KeyPage, blobs(after, limit), owed(node, after, limit),
         forgotten(after, limit), was_forgotten(blob), sweep_floor(), member_copies(node), member_list(), counters(), digests(),
         stored_result(request_id), scan_digest()

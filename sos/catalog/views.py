@@ -190,7 +190,7 @@ class RowReader:
         if record is not None:
             return record
         row = self.inline_row(blob)
-        if row is None:  # who hears this unlinks the file
+        if row is None:
             check_absent(self._transaction, keys.blob_key(blob))
             check_absent(self._transaction, keys.inline_key(blob))
             return None
@@ -198,6 +198,10 @@ class RowReader:
         return BlobRecord(
             blob=blob, size_bytes=len(data), crc64=b"", reference_count=count, inline=True
         )
+
+    def blob_file(self, blob: BlobId) -> BlobRecord | None:
+        """A counted blob in files. Who asks about a file asks here: a rotten small body does not stand in the way."""
+        return self._row(keys.blob_key(blob), records.decode_blob)
 
     def is_taken(self, blob: BlobId) -> bool:
         """Whether a blob of either kind has this id, which a write brings; as ``_new_row``."""
@@ -227,7 +231,7 @@ class RowReader:
 
     def holders(self, blob: BlobId) -> tuple[NodeId, ...]:
         """Nodes with a copy of a blob in files, in order of name, also such as are no members (any more)."""
-        record = self._row(keys.blob_key(blob), records.decode_blob)
+        record = self.blob_file(blob)
         return () if record is None else record.holders
 
     def was_forgotten(self, blob: BlobId) -> bool:
@@ -444,8 +448,8 @@ class View(RowReader):
 
     def is_counted(self, node: NodeId, blob: BlobId) -> bool:
         """Whether ``blob`` stands among what ``node`` holds or owes. True also if there is nothing to count."""
-        record = self.blob(blob)
-        if record is None or record.inline or node in record.holders:
+        record = self.blob_file(blob)
+        if record is None or node in record.holders:
             return True
         is_member = any(member.node == node for member in self.members())
         return not is_member or self.is_owed(node, blob)

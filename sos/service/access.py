@@ -409,7 +409,7 @@ class CatalogAccess:
 
         Raises: Unavailable.
         """
-        return self.peek(lambda view: view.blob(blob) is not None)
+        return self.peek(lambda view: view.blob_file(blob) is not None)
 
     def damaged(self, error: Corruption) -> Unavailable:
         """Tell the core; what to raise instead."""

@@ -85,7 +85,7 @@ def _owed_after(
 
     def query(view: View) -> tuple[list[BlobRecord], bytes | None]:
         owed = view.owed(node, after, _ROWS)
-        records = [view.blob(row.blob) for row in owed]
+        records = [view.blob_file(row.blob) for row in owed]
         last = owed[-1].blob if len(owed) == _ROWS else None
         return [record for record in records if record is not None], last
 

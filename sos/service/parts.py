@@ -81,7 +81,7 @@ def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int)
         data = view.inline_body(part.blob)
         if data is not None:
             return Segment(start, stop, data, None, len(data), b"", ())
-    elif (blob := view.blob(part.blob)) is not None:
+    elif (blob := view.blob_file(part.blob)) is not None:
         return Segment(start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders)
     raise Corruption(f"the blob {part.blob.hex()} of a part has no row")
 

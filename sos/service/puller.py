@@ -322,8 +322,8 @@ def _named_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Named]]:
 def _named(view: View, blobs: Sequence[BlobId]) -> list[_Named]:
     found = []
     for blob in blobs:
-        record = view.blob(blob)
-        if record is not None and not record.inline:
+        record = view.blob_file(blob)
+        if record is not None:
             found.append(_Named(record, frozenset(record.holders)))
     return found
 

@@ -135,7 +135,7 @@ class ObjectReader:
             if data is None:
                 raise Corruption(f"the small body {record.blob.hex()} has no row")
             return Found(record=record, data=data, crc64=b"", holders=())
-        blob = view.blob(record.blob)
+        blob = view.blob_file(record.blob)
         if blob is None:
             raise Corruption(f"the blob {record.blob.hex()} has no row")
         holders = self._members.of(frozenset(blob.holders))
@@ -143,7 +143,7 @@ class ObjectReader:
 
     def is_lost(self, view: View, blob: BlobId | None) -> bool:
         """Whether no member has a good copy, as far as the catalog knows. For a blob in files, or None."""
-        record = None if blob is None else view.blob(blob)
+        record = None if blob is None else view.blob_file(blob)
         return record is not None and not self._members.has_any(record.holders)
 
     async def open(self, found: Found, start: int, stop: int) -> BlobStream | PartsStream:

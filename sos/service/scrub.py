@@ -358,7 +358,7 @@ class Scrub:
         """Put a bad copy away and report it; False when it turns out that nothing is lost."""
         expected = checked.expected
         blob = expected.blob_id
-        record = self._access.peek(lambda view: view.blob(blob))
+        record = self._access.peek(lambda view: view.blob_file(blob))
         if record is None or self._self_id not in record.holders or blob in self._open:
             return False  # forgotten meanwhile, or found by a read that reported it
         hit("scrub.found")
@@ -435,7 +435,7 @@ class Scrub:
         for number, blob in enumerate({*self._open, *self._damaged.blobs}, start=1):
             if number % _PAGE == 0:
                 await asyncio.sleep(0)  # requests go first
-            record = self._access.peek(lambda view, blob=blob: view.blob(blob))  # type: ignore[misc]
+            record = self._access.peek(lambda view, blob=blob: view.blob_file(blob))  # type: ignore[misc]
             self._damaged.note(blob, record)
             expected = self._open.get(blob)
             if expected is None:
@@ -481,7 +481,7 @@ class Scrub:
             before = len(self._damaged)
             page = self._access.peek(_owed_page(self._self_id, self._owed_after))
             for owed in page:
-                record = self._access.peek(lambda view, o=owed: view.blob(o.blob))  # type: ignore[misc]
+                record = self._access.peek(lambda view, o=owed: view.blob_file(o.blob))  # type: ignore[misc]
                 self._damaged.note(owed.blob, record)
             self._owed_after = page[-1].blob if len(page) == _PAGE else b""
             if not self._owed_after or len(self._damaged) <= before:

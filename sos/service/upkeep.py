@@ -170,7 +170,7 @@ class Upkeep:
         """On a disk at its reserve a blob is copied only while its bad copy is there."""
         if self._files.has_room():
             return set()
-        records = self._access.peek(lambda view: [view.blob(blob) for blob in absent])
+        records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
         return set(await self._files.repairable(sizes))
 
@@ -180,7 +180,7 @@ class Upkeep:
         staying = {member.node for member in self._members.staying()}
         found = []
         for copy in page:
-            record = view.blob(copy.blob)
+            record = view.blob_file(copy.blob)
             if record is None:
                 is_needed = copy.blob[:_INDEX_BYTES] >= limit
             else:
@@ -229,4 +229,4 @@ class Upkeep:
 
 
 def _unnamed(view: View, blobs: list[BlobId]) -> list[BlobId]:
-    return [blob for blob in blobs if view.blob(blob) is None]
+    return [blob for blob in blobs if view.blob_file(blob) is None]

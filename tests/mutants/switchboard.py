@@ -460,7 +460,7 @@ MUTANTS: Final = (
         "the sweep takes what the catalog still names",
         "P13",
         "service/upkeep.py",
-        "    return [blob for blob in blobs if view.blob(blob) is None]\n",
+        "    return [blob for blob in blobs if view.blob_file(blob) is None]\n",
         "    return blobs\n",
         "unit/test_service_upkeep.py::test_the_sweep_takes_unnamed_blobs_below_the_floor_alone",
         _NODES,

@@ -38,6 +38,7 @@ from sos.errors import (
     is_shortage,
 )
 from sos.packing import pack
+from sos.service.upkeep import _unnamed
 from tests.faults import tmpfs
 from tests.faults.capabilities import needs
 from tests.faults.readers import reading
@@ -894,6 +895,20 @@ def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
         for search in (lambda: view.blob(blob_id(2)), view.scan_digest):
             with pytest.raises(Corruption):
                 search()
+
+
+def test_who_asks_for_a_file_passes_a_rotten_small_body(path: Path) -> None:
+    """The sweep, or a member's report of a copy, looked among the small bodies for a forgotten blob, and ended the node."""
+    store, log = CatalogStore.create(path, formation()), Log()
+    body, forgotten = bytes(range(256)) * 12, blob_id(2)
+    run(store, log, create_bucket(), put("key", inline_body(1, body)))
+    _overwrite(store, body, slice(900, 901))
+
+    run(store, log, ReportHolders(node=NODES[0], sequence=1, gained=(), lost=(forgotten,)))
+
+    with store.view() as view:
+        assert view.is_counted(NODES[0], forgotten)
+        assert _unnamed(view, [forgotten]) == [forgotten]
 
 
 def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path) -> None:

@@ -131,7 +131,7 @@ class FakeView:
     def peek(self, query: Callable[[View], Any], /) -> Any:
         return query(cast(View, self))
 
-    def blob(self, blob: BlobId) -> BlobRecord | None:
+    def blob_file(self, blob: BlobId) -> BlobRecord | None:
         return self.rows.get(blob)
 
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:

@@ -85,7 +85,7 @@ class FakeCatalog:
         return query(self)
 
     # the view
-    def blob(self, name: BlobId) -> BlobRecord | None:
+    def blob_file(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
     def holders(self, name: BlobId) -> tuple[NodeId, ...]:

@@ -67,7 +67,7 @@ class Catalog:
     async def look(self, query: Callable[[Any], Any], **_: object) -> Any:
         return self.peek(query)
 
-    def blob(self, name: BlobId) -> BlobRecord | None:
+    def blob_file(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
@@ -451,7 +451,7 @@ def test_a_pass_waits_for_as_long_as_finds_are_made_again(
             await bed.store(number, KIB, holders)
             sound.append((bed.path(number), bed.path(number).read_bytes(), rows[blob(number)]))
             _flip(bed.path(number), 100)
-        monkeypatch.setattr(bed.catalog, "blob", look)
+        monkeypatch.setattr(bed.catalog, "blob_file", look)
         return await asyncio.wait_for(scrub.run_now(bed.reports.append), 20)
 
     values = bed.run(work())

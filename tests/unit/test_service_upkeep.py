@@ -44,7 +44,7 @@ class FakeCatalog:
     async def read(self, query: Callable[[Any], Any]) -> Any:
         return query(self)
 
-    def blob(self, name: BlobId) -> object | None:
+    def blob_file(self, name: BlobId) -> object | None:
         return (
             SimpleNamespace(blob=name, size_bytes=1, holders=self.holders)
             if name in self.named

@@ -149,8 +149,8 @@ def decide_report_holders(
             writes.append(AddHolder(node, tuple(blobs)))
             continue
         for blob in blobs:
-            record = view.blob(blob)
-            if record is None or record.inline:
+            record = view.blob_file(blob)
+            if record is None:
                 continue
             was_held = node in record.holders
             if was_held:

@@ -78,6 +78,10 @@ class CatalogView(Protocol):
         """A counted blob of either kind."""
         ...
 
+    def blob_file(self, blob: BlobId) -> BlobRecord | None:
+        """A counted blob in files."""
+        ...
+
     def is_taken(self, blob: BlobId) -> bool:
         """Whether there is one; for ids that are expected to be new."""
         ...
