@@ -14,20 +14,42 @@ from typing import Final
 # As ``Popen.returncode`` tells them.
 CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
 MARK_NAME: Final = "suspect"
-ROTTEN_NAME: Final = "rotten"
+_ROTTEN_NAME: Final = "rotten"
 
 
-def suspect(catalog: Path, mark: str = MARK_NAME) -> None:
+def suspect(catalog: Path) -> None:
     """``catalog``: its directory, here and below."""
-    with suppress(OSError):
-        (catalog / mark).touch(mode=0o600)
+    _leave(catalog / MARK_NAME)
 
 
-def is_suspect(catalog: Path, mark: str = MARK_NAME) -> bool:
-    return (catalog / mark).exists()
+def is_suspect(catalog: Path) -> bool:
+    return (catalog / MARK_NAME).exists()
 
 
-def clear(catalog: Path, mark: str = MARK_NAME) -> None:
+def clear(catalog: Path) -> None:
     """All of it was read and is sound, or that cannot be found out in time."""
+    _remove(catalog / MARK_NAME)
+
+
+def note_rotten_bodies(catalog: Path) -> None:
+    """A start has passed some."""
+    _leave(catalog / _ROTTEN_NAME)
+
+
+def has_rotten_bodies(catalog: Path) -> bool:
+    return (catalog / _ROTTEN_NAME).exists()
+
+
+def clear_rotten_bodies(catalog: Path) -> None:
+    """All are put back."""
+    _remove(catalog / _ROTTEN_NAME)
+
+
+def _leave(mark: Path) -> None:
     with suppress(OSError):
-        (catalog / mark).unlink()
+        mark.touch(mode=0o600)
+
+
+def _remove(mark: Path) -> None:
+    with suppress(OSError):
+        mark.unlink()

@@ -78,7 +78,7 @@ def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
     def spare(bad: BadRow) -> bool:
         if not (spares and is_small_body(bad.row_key, bad.value)):
             return False
-        suspicion.suspect(path.parent, suspicion.ROTTEN_NAME)
+        suspicion.note_rotten_bodies(path.parent)
         return True
 
     check_sum(view, path, spare)

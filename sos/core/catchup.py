@@ -43,7 +43,7 @@ class MemberView:
 
     node: NodeId
     is_connected: bool
-    has_gateway: bool
+    is_fit: bool  # as it reports: gateway 0 is there, and no rotten bodies wait to be put back
     is_caught_up: bool  # near enough to begin with its blobs
     is_up_to_date: bool
     doubt: int  # other than at the last comparison: that one no longer counts
@@ -182,7 +182,7 @@ class CatchUp:
     def _is_due(self, member: MemberView, care: _Care, now: float) -> bool:
         if care.job_id is not None or now < care.retry_at:
             return False
-        if not member.is_caught_up or not member.has_gateway:
+        if not member.is_caught_up or not member.is_fit:
             return False
         running = sum(
             other.job_id is not None and now - other.started < _LONG_JOB_S
@@ -276,7 +276,7 @@ class CatchUp:
 def _still_counts(care: _Care, member: MemberView) -> bool:
     """Whether nothing happened since the last comparison that could have cost copies in silence."""
     is_same = member.is_listed == care.compared_listed
-    return is_same and member.has_gateway and member.doubt == care.compared_doubt
+    return is_same and member.is_fit and member.doubt == care.compared_doubt
 
 
 def _needs_comparison(care: _Care, now: float) -> bool:

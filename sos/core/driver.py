@@ -203,7 +203,7 @@ class MemberDriver:
         """Look, and do the next thing. Twice a second while this node leads."""
         self._advance(self.situation(views))
         self._reach.update(self.learners)
-        running = {view.node for view in views if view.is_connected and view.has_gateway}
+        running = {view.node for view in views if view.is_connected and view.is_fit}
         running.discard(self._node)
         self._reach.watch(one for one in self._raft.members.members if one.node in running)
 

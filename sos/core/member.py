@@ -458,8 +458,7 @@ class Member:
         """Whether the start found some that are not put back yet. Only a start leaves that mark."""
         if self._may_be_rotten:
             with suppress(OSError):
-                catalog = self.data / "catalog"
-                self._may_be_rotten = suspicion.is_suspect(catalog, suspicion.ROTTEN_NAME)
+                self._may_be_rotten = suspicion.has_rotten_bodies(self.data / "catalog")
         return self._may_be_rotten
 
     def take_silent_gateways(self) -> set[int]:

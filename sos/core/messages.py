@@ -62,7 +62,7 @@ class NodeReport:
     applied_index: int
     digests: tuple[tuple[int, bytes], ...]  # (index, digest) of the last common points
     is_disk_low: bool
-    has_gateway: bool  # gateway 0 is there, and has no rotten bodies of the start left to put back
+    is_fit: bool  # gateway 0 is there, and has no rotten bodies of the start left to put back
     version: str
     free_bytes: int
     # Rises whenever a copy may have gone without a word to the catalog: the leader then compares again.
@@ -85,7 +85,7 @@ def encode_report(report: NodeReport) -> bytes:
             report.applied_index,
             [list(row) for row in report.digests],
             report.is_disk_low,
-            report.has_gateway,
+            report.is_fit,
             report.version,
             report.free_bytes,
             report.doubt,
@@ -251,7 +251,7 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
     """Raises: AppRefused."""
     kinds = (int, list, bool, bool, str, int, int)
     known = known_fields(fields, kinds, "a report")
-    applied, digests, disk_low, has_gateway, version, free, doubt = known
+    applied, digests, disk_low, is_fit, version, free, doubt = known
     if not all(
         type(row) is list and len(row) == 2 and type(row[0]) is int and type(row[1]) is bytes
         for row in digests
@@ -261,7 +261,7 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
         applied_index=applied,
         digests=tuple((row[0], row[1]) for row in digests),
         is_disk_low=disk_low,
-        has_gateway=has_gateway,
+        is_fit=is_fit,
         version=version,
         free_bytes=free,
         doubt=doubt,

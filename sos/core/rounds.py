@@ -55,7 +55,7 @@ class Rounds:
             digests=tuple(self._digests.items())[-4:],
             is_disk_low=node.disk.is_low,
             # A leader of any release calls no such member in sync: this one may yet come back empty.
-            has_gateway=node.has_gateway and not node.has_rotten_bodies(),
+            is_fit=node.has_gateway and not node.has_rotten_bodies(),
             version=__version__,
             free_bytes=node.disk.free_bytes,
             doubt=node.doubt,
@@ -176,7 +176,7 @@ class Rounds:
             if view.node in staying
             and view.is_connected
             and view.is_up_to_date
-            and view.has_gateway
+            and view.is_fit
             and (disk := node.peers.disk(view.node)) is not None
         ]
 

@@ -40,7 +40,7 @@ def member_views(member: Member) -> list[MemberView]:
                 MemberView(
                     node=node,
                     is_connected=node in connected,
-                    has_gateway=report is not None and report.has_gateway,
+                    is_fit=report is not None and report.is_fit,
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
                     is_up_to_date=member.peers.is_up_to_date(node),
                     doubt=-1 if report is None else report.doubt,

@@ -18,12 +18,12 @@ _PASSES_MAX: Final = 30
 
 async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
     """If ``catalog``, the directory, has the mark. What stays rotten while a majority answers is reported as damage."""
-    if not suspicion.is_suspect(catalog, suspicion.ROTTEN_NAME):
+    if not suspicion.has_rotten_bodies(catalog):
         return
     log.error("service.rotten.found")
     for _ in range(_PASSES_MAX):
         if (bad := await _pass(access)) is None:
-            suspicion.clear(catalog, suspicion.ROTTEN_NAME)
+            suspicion.clear_rotten_bodies(catalog)
             log.info("service.rotten.put_back")
             return
         await asyncio.sleep(_AGAIN_S)

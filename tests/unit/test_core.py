@@ -472,7 +472,7 @@ def _member(
     return MemberView(
         node=node,
         is_connected=connected,
-        has_gateway=True,
+        is_fit=True,
         is_caught_up=caught_up,
         is_up_to_date=caught_up,
         doubt=0,
@@ -613,7 +613,7 @@ def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeRe
         applied_index=applied,
         digests=tuple((digests or {}).items()),
         is_disk_low=True,
-        has_gateway=False,
+        is_fit=False,
         version="1",
         free_bytes=7,
         doubt=(3 << 32) + 1,

@@ -19,7 +19,7 @@ N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 BACK = MemberView(
     node=N2,
     is_connected=True,
-    has_gateway=True,
+    is_fit=True,
     is_caught_up=True,
     is_up_to_date=True,
     doubt=0,
@@ -109,7 +109,7 @@ def test_nothing_begins_before_the_member_caught_up_and_has_a_gateway() -> None:
     """Design 10: first the log, then the blobs."""
     bed = Bed()
     bed.update(replace(BACK, is_caught_up=False))
-    bed.update(replace(BACK, has_gateway=False))
+    bed.update(replace(BACK, is_fit=False))
     assert bed.started == []
 
 
@@ -118,7 +118,7 @@ def test_a_member_whose_gateway_died_is_compared_again() -> None:
     bed = Bed()
     bed.update(BACK)
     bed.ends[0](True, {"failed": 0})
-    bed.update(replace(BACK, has_gateway=False))
+    bed.update(replace(BACK, is_fit=False))
     assert not bed.care.is_in_sync(BACK)
 
     bed.update(BACK)
