@@ -71,10 +71,12 @@ def request(
         payload=hashlib.sha256(body).hexdigest(),
         content_length=len(body) if body or method == "PUT" else None,
     )
-    with socket.create_connection((node.host, node.s3_port), timeout=timeout_s) as connection:
+    with (
+        socket.create_connection((node.host, node.s3_port), timeout=timeout_s) as connection,
+        http.client.HTTPResponse(connection, method=method) as response,
+    ):
         connection.sendall(head + body)
         on_sent()
-        response = http.client.HTTPResponse(connection, method=method)
         try:
             response.begin()
         except http.client.HTTPException as error:
