@@ -20,6 +20,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final, NamedTuple
 
+from sos.admin.stand_in import StandIn
 from sos.clock import Clock, SystemClock
 from sos.config import Config
 from sos.disk_errors import check_disk_errors, has_room_again, note_disk_error
@@ -34,7 +35,7 @@ from sos.errors import (
     StartRefused,
 )
 from sos.fork import Process
-from sos.launcher import Launcher, SystemLauncher
+from sos.launcher import Launcher, SystemLauncher, open_listener
 from sos.limits import DRAIN_S_MAX
 from sos.output import make_lossy
 from sos.suspicion import CRASH_CODES, suspect
@@ -237,7 +238,7 @@ class Supervision:
         self._is_finishing = False
         self._code = 0
         self._posted: deque[Callable[[], None]] = deque()
-        self._later: tuple[float, Callable[[], None]] | None = None
+        self._later: list[tuple[float, Callable[[], None]]] = []
         self._waker, self._wakee = socket.socketpair()
         self._waker.setblocking(False)
         self._wakee.setblocking(False)
@@ -248,16 +249,16 @@ class Supervision:
         self._wake()
 
     def later(self, after_s: float, action: Callable[[], None]) -> None:
-        """Run ``action`` then, unless all is being stopped; one at a time. Main thread only."""
-        assert self._later is None
-        self._later = (time.monotonic() + after_s, action)
+        """Run ``action`` then, unless all is being stopped. Main thread only."""
+        self._later.append((time.monotonic() + after_s, action))
+        self._later.sort(key=lambda planned: planned[0])
 
     def finish(self, code: int = 0) -> None:
         """Stop all nodes; ``run`` then returns ``code``. Main thread only (``post`` it)."""
         if not self._is_finishing:
             self._is_finishing = True
             self._code = code
-            self._later = None
+            self._later.clear()
             for node in self.nodes:
                 node.stop()
 
@@ -282,8 +283,8 @@ class Supervision:
             self._drain_wakee()
             while self._posted:
                 self._posted.popleft()()
-            if self._later is not None and self._later[0] <= time.monotonic():
-                (_, action), self._later = self._later, None
+            if self._later and self._later[0][0] <= time.monotonic():
+                _, action = self._later.pop(0)
                 action()
             self._check_nodes()
             if self._is_finishing and all(
@@ -305,8 +306,8 @@ class Supervision:
 
     def _wait_ms(self) -> int | None:
         dues = [due for node in self.nodes if (due := node.due_in_s()) is not None]
-        if self._later is not None:
-            dues.append(max(self._later[0] - time.monotonic(), 0.0))
+        if self._later:
+            dues.append(max(self._later[0][0] - time.monotonic(), 0.0))
         return int(min(dues) * 1000) + 1 if dues else None
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
@@ -329,6 +330,49 @@ class Supervision:
             return
 
 
+class RoomWaits:
+    """Nodes whose write found no room: ``start`` is called for each when there is some, however often.
+
+    Meanwhile the admin port says so to whoever asks.
+    """
+
+    def __init__(self, supervision: Supervision, start: Callable[[Node], None]) -> None:
+        self._supervision = supervision
+        self._start = start
+        self._started: dict[Node, float] = {}
+
+    def begin(self, node: Node) -> None:
+        """It has ended with ``EXIT_FULL``."""
+        node.exit_code = 0  # should it be stopped meanwhile
+        now = time.monotonic()
+        is_again = now - self._started.get(node, -inf) < _REVIVAL_CALM_S
+        not_before = now + _ROOM_AGAIN_S if is_again else now
+        stand_in = _stand_in(node.config)
+
+        def look() -> None:
+            if stand_in is not None:
+                stand_in.answer()
+            if time.monotonic() < not_before or not has_room_again(node.config):
+                self._supervision.later(_ROOM_LOOK_S, look)
+                return
+            if stand_in is not None:
+                stand_in.close()
+            self._started[node] = time.monotonic()
+            self._start(node)
+
+        self._supervision.later(_ROOM_LOOK_S, look)
+
+
+def _stand_in(config: Config) -> StandIn | None:
+    """None if the port cannot be had: the next start tells of that."""
+    words = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
+    try:
+        listener = open_listener(config.admin.listen, purpose="administration", flag="--admin")
+        return StandIn(listener, words)
+    except (StartRefused, OSError):
+        return None
+
+
 class _Reviver:
     """Starts a node again where a new process helps.
 
@@ -339,6 +383,7 @@ class _Reviver:
     def __init__(self, supervision: Supervision) -> None:
         self._supervision = supervision
         self._started: dict[int, float] = {}  # by exit code
+        self._room_waits = RoomWaits(supervision, self._start)
 
     def on_dead(self, node: Node) -> None:
         """Once; a node that ends in the same way again at once stays down, so that nothing spins."""
@@ -347,9 +392,7 @@ class _Reviver:
             sys.stderr.write(
                 f"sos: no space is left on the disk of {node.config.node.data}: free some, and the node starts again by itself; nothing is lost\n"
             )
-            node.exit_code = 0  # should it be stopped meanwhile
-            is_again = now - self._started.get(code, -inf) < _REVIVAL_CALM_S
-            self._wait_for_room(node, _ROOM_AGAIN_S if is_again else _ROOM_LOOK_S)
+            self._room_waits.begin(node)
             return
         is_noted = os.path.exists(os.path.join(node.config.node.data, DAMAGE_NOTE_NAME))
         helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and is_noted)
@@ -362,19 +405,10 @@ class _Reviver:
         if is_again or not helps:
             self._supervision.finish(code)
             return
-        self._start(node, code)
+        self._started[code] = now
+        self._start(node)
 
-    def _wait_for_room(self, node: Node, wait_s: float) -> None:
-        def look() -> None:
-            if has_room_again(node.config):
-                self._start(node, EXIT_FULL)
-            else:
-                self._wait_for_room(node, _ROOM_LOOK_S)
-
-        self._supervision.later(wait_s, look)
-
-    def _start(self, node: Node, code: int) -> None:
-        self._started[code] = time.monotonic()
+    def _start(self, node: Node) -> None:
         try:
             node.start()
         except StartRefused as error:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
+from sos.admin.stand_in import WAITS_FIELD
 from sos.config import Address
 from sos.errors import SosError
 
@@ -24,6 +25,10 @@ _RIGHT_ADDRESS: Final = "give the address of the node's admin listener (its --ad
 
 class AdminUnreachable(SosError):
     """No answer from the admin listener."""
+
+
+class WaitsForRoom(AdminUnreachable):
+    """Only the supervisor answers: the node starts again once its disk has room."""
 
 
 class AdminRefused(SosError):
@@ -136,6 +141,8 @@ class _Connection:
             ) from error
         if text.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_RIGHT_ADDRESS}")
+        if response.status == 503 and (answer := _answer(503, text)).field(WAITS_FIELD):
+            raise WaitsForRoom(answer.words)
         return response.status, text
 
     def challenge(self) -> str:

@@ -25,9 +25,9 @@ from sos.cli.paste import show_endpoints
 from sos.cli.progress import Progress
 from sos.clock import SystemClock
 from sos.config import Address, Config, load
-from sos.errors import StartRefused
+from sos.errors import EXIT_FULL, StartRefused
 from sos.launcher import SystemLauncher, prepare_directory
-from sos.supervisor import Node, NodePhase, Supervision
+from sos.supervisor import Node, NodePhase, RoomWaits, Supervision
 
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0
@@ -148,7 +148,8 @@ class _Watched:
         self.admin = node.config.admin.listen
 
     def ended(self) -> str | None:
-        if self._node.phase is not NodePhase.DEAD:
+        # One that waits for room has no exit code, and says so itself.
+        if self._node.phase is not NodePhase.DEAD or not self._node.exit_code:
             return None
         return f"ended with {self._node.exit_code}: {_last_line(self._node)}"
 
@@ -256,16 +257,21 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
 
 
 class _Restarter:
-    """Starts a node again that died, unless it is held dead or keeps dying."""
+    """Starts a node again that died, unless it is held dead or keeps dying; one without room once there is some."""
 
     def __init__(self, control: DemoControl, supervision: Supervision) -> None:
         self._control = control
         self._supervision = supervision
         self._deaths: dict[Node, list[float]] = {}
+        self._room_waits = RoomWaits(supervision, control.start)
 
     def __call__(self, node: Node) -> None:
         name, console = node.config.node.name, self._control.console
         if self._control.is_held(node):
+            return
+        if node.exit_code == EXIT_FULL:
+            console.print(f"{name} has no space left on its disk: free some, and it starts again")
+            self._room_waits.begin(node)
             return
         now = time.monotonic()
         deaths = [at for at in self._deaths.get(node, []) if now - at < _CALM_S] + [now]

@@ -13,7 +13,7 @@ import click
 from rich.console import Console
 
 from sos import __version__
-from sos.admin.client import AdminUnreachable
+from sos.admin.client import AdminUnreachable, WaitsForRoom
 from sos.cli.options import admin_option
 from sos.cli.status import fetch
 from sos.config import Address
@@ -66,6 +66,12 @@ def doctor(admin: Address, as_json: bool) -> None:
     """Say what is wrong and what to do; exit code 1 if anything is broken or at risk."""
     try:
         findings = diagnose(fetch(admin))
+    except WaitsForRoom as error:
+        do = (
+            "free space on that file system, or enlarge it (and mount it, if it is not): the node then starts by itself, and "
+            "nothing is lost; give --admin HOST:PORT of another node to see the rest of the cluster"
+        )
+        findings = [Finding(severity=Severity.BROKEN, what=str(error), do=do)]
     except AdminUnreachable as error:
         do = (
             "is the node running there? Look at its log; give --admin HOST:PORT of another node to see the rest "

@@ -11,7 +11,7 @@ from rich.console import Console
 from rich.markup import escape
 from rich.status import Status
 
-from sos.admin.client import AdminUnreachable, ask
+from sos.admin.client import AdminUnreachable, WaitsForRoom, ask
 from sos.errors import StartRefused
 from sos.settings import Address
 
@@ -117,6 +117,8 @@ def node_state(admin: Address, ended: Callable[[], str | None]) -> str:
         return why
     try:
         answer = ask(admin, "GET", "/status", timeout_s=_ANSWER_S_MAX)
+    except WaitsForRoom:
+        return "waiting for room on the disk"
     except AdminUnreachable:
         return "starting"
     body = answer.body

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.faults import tmpfs
+from tests.faults.capabilities import needs
 from tests.integration.cluster import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -196,6 +198,21 @@ def test_a_demo_that_nobody_reads_ends() -> None:
     finally:
         demo.process.kill()
         demo.process.wait()
+
+
+@needs("tmpfs")
+def test_a_demo_waits_for_room(tmp_path: Path) -> None:
+    """Scenario 38: it started its node five times, and ended. Here there is room for all but the journal."""
+    with tmpfs.small_disk(tmp_path, 64 << 20):
+        (tmp_path / "foreign").write_bytes(bytes((64 << 20) - 600_000))
+        demo = _Demo("--nodes", "1", "--data", str(tmp_path / "demo"))
+        try:
+            demo.read_until("n1 waiting for room")
+            (tmp_path / "foreign").unlink()
+            demo.read_until("Ctrl-C stops all")
+        finally:
+            demo.process.terminate()
+            assert demo.finish() == 0
 
 
 def test_a_node_without_standard_streams_serves(tmp_path: Path) -> None:

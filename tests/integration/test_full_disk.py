@@ -10,7 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from sos.cli.doctor import doctor
 from sos.errors import EXIT_DISK
 from tests.faults import gates, tmpfs
 from tests.faults.capabilities import needs
@@ -266,6 +268,8 @@ def test_a_node_whose_last_room_goes_during_a_write_comes_back_with_the_space(
         paused.unlink()
         alone.wait(lambda: "starts again by itself" in node.log_tail(), "it waits for room")
         writing.exception()
+        told = CliRunner().invoke(doctor, ["--admin", f"{node.host}:{node.admin_port}"]).output
+        assert "n1 has stopped and waits for room" in told
         tmpfs.free(node.data)
 
         alone.wait_ready()
