@@ -157,6 +157,7 @@ class RowWriter(RowReader):
         if value is None:
             check_absent(self._transaction, row_key)
         else:
+            records.unseal(row_key, value)  # another row's key may have rotted into this one
             self._sum -= record_hash(value)
             self._trail.append(b"-" + value[:CHECKSUM_BYTES])
         return value
@@ -283,8 +284,7 @@ class RowWriter(RowReader):
                 continue
             body, size_bytes = held
             self._overwrite(row_key, before, body)
-            if (value := self._take(owed + blob)) is not None:
-                records.unseal(owed + blob, value)
+            if self._take(owed + blob) is not None:
                 settled += 1
                 settled_bytes += size_bytes
         if settled and node not in self._dropping:

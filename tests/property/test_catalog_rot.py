@@ -193,6 +193,23 @@ def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path
     _ends_damaged(store, log, put("second"))
 
 
+@pytest.mark.parametrize("buckets", range(4))  # which of two equal keys a search finds
+def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
+    tmp_path: Path, buckets: int
+) -> None:
+    """Scenario 50: ids of requests are one bit apart. No trace of the rot was left, and the next entry ended the core as for a bug."""
+    store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
+    run(store, log, create_bucket())
+    run(store, log, put("key"), *(create_bucket(f"other-{n}") for n in range(buckets)))
+    _rot_key(tmp_path, keys.REQUEST + b"session1" + (3).to_bytes(8, "big"), bit=1)
+
+    with closing(store), pytest.raises(FatalStop) as stopped:  # noqa: PT012 - either entry
+        run(store, log, put("second"))
+        run(store, log, put("third"))
+
+    assert stopped.value.exit_code == EXIT_DAMAGE
+
+
 def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStore, Log]:
     """Nine blobs. The key of the last has grown beyond the ids that come next."""
     store, log = CatalogStore.create(catalog, formation()), Log()
