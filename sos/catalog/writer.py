@@ -258,7 +258,9 @@ class RowWriter(RowReader):
 
     def _remove_inline(self, write: writes.RemoveInline) -> None:
         row = self.inline_row(write.blob)
-        if row is not None:
+        if row is None:
+            check_absent(self._transaction, keys.inline_key(write.blob))
+        else:
             self._take(row[0])
 
     def _add_blob(self, write: writes.AddBlob) -> None:

@@ -210,6 +210,15 @@ def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
     assert stopped.value.exit_code == EXIT_DAMAGE
 
 
+def test_a_small_body_that_is_let_go_does_not_stay_for_a_rotten_key(tmp_path: Path) -> None:
+    """Scenario 50: the rule had found it; then the new body moved the search onto that key, and this member alone kept the row."""
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(3)))
+    _rot_key(tmp_path, keys.inline_key(blob_id(2)), at=keys.PREFIX_BYTES + 7, bit=1)
+
+    _ends_damaged(store, log, put(_name(1), inline_body(10)))
+
+
 def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStore, Log]:
     """Nine blobs. The key of the last has grown beyond the ids that come next."""
     store, log = CatalogStore.create(catalog, formation()), Log()
