@@ -248,7 +248,7 @@ class CatalogStore:
             self._batch = None
 
     def _find_damage(self) -> Corruption | None:
-        """What would explain a broken invariant: a rotten key hides rows unnoticed once new ones stand beside it (decision 113).
+        """What would explain a broken invariant: a rotten key hides rows unnoticed once new ones stand beside it (decision 114).
 
         A large catalog is left to the next start. Without a find it is a bug, which must not have all members emptied.
         """
