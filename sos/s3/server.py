@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
@@ -37,6 +37,8 @@ _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 _STRANGERS_SHARE: Final = 4
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
+
+_Handshakes = OrderedDict[asyncio.Task[None], None]
 
 
 class _Client(Connection):
@@ -133,7 +135,9 @@ class HttpServer:
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
         self._tls_ports: list[tuple[Listener, socket.socket]] = []
-        self._handshakes: Counter[type] = Counter()  # under way, by what they become
+        # Under way, the oldest first: of those who will be clients, and of those who will be refused.
+        self._handshakes: _Handshakes = OrderedDict()
+        self._refused_handshakes: _Handshakes = OrderedDict()
         self._idle = asyncio.Event()
         self._idle.set()
         self._is_draining = False
@@ -185,19 +189,31 @@ class HttpServer:
         return list(self._connections)
 
     async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
-        """Who is still silent holds a descriptor, too."""
+        """Who is still silent holds a descriptor, too, and as much memory as a connection."""
         protocol = self._make_connection()
-        kind = type(protocol)
-        if kind is _Refusal and self._handshakes[kind] >= _REFUSED_MAX:
+        is_refused = isinstance(protocol, _Refusal)
+        if is_refused and len(self._refused_handshakes) >= _REFUSED_MAX:
             sock.close()
             return
-        self._handshakes[kind] += 1
+        task = asyncio.current_task()
+        assert task is not None
+        handshakes = self._refused_handshakes if is_refused else self._handshakes
+        handshakes[task] = None
+        if len(self._handshakes) > max(self._tls_clients_max, _CLIENTS_MIN):
+            self._end_oldest_handshake()
         try:
             await accept_tls(sock, tls, protocol, protocol.wants_body)
         except OSError:  # also of TLS, and its deadline
             sock.close()
         finally:
-            self._handshakes[kind] -= 1
+            handshakes.pop(task, None)
+            del (
+                task
+            )  # cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay
+
+    def _end_oldest_handshake(self) -> None:
+        task, _ = self._handshakes.popitem(last=False)
+        task.cancel()
 
     def _make_connection(self) -> _Client | _Refusal:
         """After an error in here uvloop would accept nobody ever again."""
@@ -207,7 +223,7 @@ class HttpServer:
             return _Refusal(self._refused)
 
     def _admit(self) -> _Client | _Refusal:
-        count = len(self._connections) + self._handshakes[_Client]
+        count = len(self._connections) + len(self._handshakes)
         if self._find_descriptor(count) and not self._lacks_memory(count) and self._has_tls_place():
             loop = asyncio.get_running_loop()
             return _Client(self._handler, loop, self._remember, self._trust, self._forget)
@@ -215,7 +231,7 @@ class HttpServer:
         return _Refusal(self._refused)
 
     def _find_descriptor(self, connections: int) -> bool:
-        """Whether one is left for a newcomer, if need be that of a stranger."""
+        """Whether one is left for a newcomer, if need be that of a stranger or of a handshake."""
         most = places(_CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
@@ -223,7 +239,15 @@ class HttpServer:
         if now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
-        return self._make_way(most)
+        # Of the larger group: else a few handshakes would push each other out while strangers stay.
+        shaking, strangers = len(self._handshakes), len(self._strangers)
+        if (shaking + strangers) * _STRANGERS_SHARE <= most:
+            return False
+        if shaking > strangers:
+            self._end_oldest_handshake()
+        else:
+            self._end_oldest_stranger()
+        return True
 
     def _lacks_memory(self, connections: int) -> bool:
         # Asked also of few: the question collects garbage, if need be.
@@ -235,25 +259,21 @@ class HttpServer:
 
     def _has_tls_place(self) -> bool:
         """Nobody gives way for it before the handshake is over."""
-        return not self._is_tls_full() or self._are_strangers_many(self._tls_clients_max)
+        are_strangers_many = len(self._strangers) * _STRANGERS_SHARE > self._tls_clients_max
+        return not self._is_tls_full() or are_strangers_many
 
-    def _are_strangers_many(self, most: int) -> bool:
-        return len(self._strangers) * _STRANGERS_SHARE > most
-
-    def _make_way(self, most: int) -> bool:
-        """Cut the oldest stranger off, if they hold many of the ``most`` places; whether one is free by that."""
-        if not self._are_strangers_many(most):
-            return False
+    def _end_oldest_stranger(self) -> None:
         stranger, _ = self._strangers.popitem(last=False)
         self._connections.remove(stranger)  # it tells of its end only in the next turn
         stranger.abort()
-        return True
 
     def _remember(self, connection: Connection) -> _Refusal | None:
         # Others may have come since its handshake began.
-        if self._is_tls_full() and not self._make_way(self._tls_clients_max):
+        if not self._has_tls_place():
             self._on_refused()
             return _Refusal(self._refused)
+        if self._is_tls_full():
+            self._end_oldest_stranger()
         self._connections.add(connection)
         self._strangers[connection] = None
         self._idle.clear()

@@ -7,7 +7,8 @@ its turn: each of a crowd of uploads held a megabyte before the first could be r
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, cast
 
 from uvloop.loop import SSLProtocol  # type: ignore[attr-defined]
 
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _SIP_BYTES: Final = 8 * KIB  # most heads, and small bodies with them
+# A client sends 2 KiB, for it has no certificate; TLS would gather 128 of it, and keep them twice.
+_HANDSHAKE_BYTES_MAX: Final = 16 * KIB
 
 
 async def accept_tls(
@@ -34,7 +37,9 @@ async def accept_tls(
         loop, protocol, context, shaken, server_side=True, ssl_handshake_timeout=HEADERS_S_MAX
     )
     try:
-        transport, _ = await loop.connect_accepted_socket(lambda: _Sips(tls, wants_much), sock)
+        transport, _ = await loop.connect_accepted_socket(
+            partial(_Sips, tls, shaken, wants_much), sock
+        )
     except BaseException:
         shaken.cancel()  # also if it has failed already: else the loop logs that
         raise
@@ -46,12 +51,19 @@ async def accept_tls(
 
 
 class _Sips(asyncio.BufferedProtocol):
-    """Between a socket and its TLS; changes only how much one look takes."""
+    """Between a socket and its TLS; changes only how much one look takes, and how much a handshake."""
 
-    __slots__ = ("_tls", "_wants_much")
+    __slots__ = ("_handshake_bytes", "_shaken", "_tls", "_transport", "_wants_much")
 
-    def __init__(self, tls: asyncio.BufferedProtocol, wants_much: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        tls: asyncio.BufferedProtocol,
+        shaken: asyncio.Future[None],
+        wants_much: Callable[[], bool],
+    ) -> None:
         self._tls = tls
+        self._shaken = shaken
+        self._handshake_bytes = 0
         self._wants_much = wants_much
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -60,8 +72,13 @@ class _Sips(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._tls.buffer_updated(nbytes)
+        if not self._shaken.done():
+            self._handshake_bytes += nbytes
+            if self._handshake_bytes > _HANDSHAKE_BYTES_MAX:
+                self._transport.abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
         self._tls.connection_made(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -271,6 +271,58 @@ def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tmp_path: Path) ->
     uvloop.run(scenario())
 
 
+@pytest.mark.parametrize("short_of", ["descriptors", "memory"])
+def test_unfinished_handshakes_give_way_to_newcomers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, short_of: str
+) -> None:
+    """Scenario 44: sockets that said nothing took all of either, and came back as soon as their 10 s were over."""
+    certificate, key = map(str, make_certificate(tmp_path))
+    trust = ssl.create_default_context(cafile=certificate)
+    if short_of == "descriptors":
+        monkeypatch.setattr("sos.s3.server._CLIENTS_MAX", 16)
+
+    async def scenario() -> None:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=(2 if short_of == "memory" else 100) * MIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls_context(certificate, key))
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        async with asyncio.timeout(5):
+            silent = [await connect() for _ in range(16)]
+
+            _, client = await connect(ssl=trust)
+
+            client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+            assert await handler.bodies.get() == b"a"
+            assert await silent[0][0].read() == b""
+            assert not silent[1][0].at_eof()
+        for writer in (client, *(writer for _, writer in silent)):
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_a_handshake_is_small(tmp_path: Path) -> None:
+    """Scenario 45: TLS waits for a first message of 128 KiB, and 500 of them took all memory of a node with 256 MiB."""
+    tls = tls_context(*map(str, make_certificate(tmp_path)))
+    record = b"\x16\x03\x01\x40\x00"  # RFC 8446, 5.1: 16 KiB of a handshake
+
+    async def scenario() -> None:
+        server = HttpServer(Handler())
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls)
+        reader, writer = await asyncio.open_connection(*listener.getsockname())
+
+        writer.write(record + b"\x01\x01\xff\x00".ljust(16 * KIB, b"\0"))
+
+        assert await asyncio.wait_for(reader.read(), 5) == b""
+        writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
 def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path) -> None:
     """Scenario 44: the loop told of an exception that nobody had retrieved."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
