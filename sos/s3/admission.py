@@ -371,6 +371,8 @@ class Admission:
             is_allowed = not is_denied(who, rules, want, context)
         if not is_allowed:
             raise NotAllowed(refusal_of(who, rules, want, context, self._head.method))
+        if not self._proof:
+            self._client.note_admitted()
         return record
 
     def _is_of_own_upload(self, view: View, bucket: BucketRecord) -> bool:

@@ -42,9 +42,10 @@ class Admissions:
         """
         if is_limited(key) and not allows(key, operation):
             raise AccessDenied
-        if not proof:
+        if proof:
+            client.note_admitted()
+        else:
             _check_anonymous(operation)
-        client.note_admitted()
         if isinstance(operation, _OF_ACCOUNT):
             ADMISSION.set(None)  # about the buckets of the account itself
         else:

@@ -186,7 +186,7 @@ class Connection(asyncio.Protocol):
         return self._lost
 
     def note_admitted(self) -> None:
-        """A request has passed the gate: of interest to a server that makes strangers give way."""
+        """A request was signed or allowed: of interest to a server that makes strangers give way."""
 
     def close_after_answer(self) -> None:
         """The answer that is about to be written is the last one on this connection."""

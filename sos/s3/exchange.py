@@ -60,7 +60,7 @@ class Client(Protocol):
         ...
 
     def note_admitted(self) -> None:
-        """A request of its has passed the gate: it is no stranger any more."""
+        """A request of its was signed, or was allowed without a signature: it is no stranger any more."""
         ...
 
 

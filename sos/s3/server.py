@@ -129,7 +129,7 @@ class HttpServer:
         self._handler = handler
         self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
-        # Those of which no request has passed the gate, the oldest first.
+        # Those of which no request was signed or allowed, the oldest first.
         self._strangers: OrderedDict[Connection, None] = OrderedDict()
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")

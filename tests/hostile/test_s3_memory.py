@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import ssl
 from collections.abc import Iterator
@@ -250,10 +251,22 @@ class _TlsNode:
         """The first status that ``head`` gets on a new connection."""
         return self.send(head).recv(100).split()[1]
 
-    def put_head(self, path: str, size_bytes: int, *headers: tuple[str, str]) -> bytes:
+    def open_for_uploads(self, path: str) -> None:
+        """Anybody may write there, and do nothing else in its bucket."""
+        allowed = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject"}
+        statement = allowed | {"Resource": f"arn:aws:s3:::{path[1:]}"}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
+        no_block = b"<PublicAccessBlockConfiguration><BlockPublicPolicy>false</BlockPublicPolicy></PublicAccessBlockConfiguration>"
+        for query, body in (("publicAccessBlock=", no_block), ("policy=", policy)):
+            status = self.begin(self.put_head("/bucket", len(body), query=query) + body)
+            assert status.startswith(b"20")
+
+    def put_head(
+        self, path: str, size_bytes: int, *headers: tuple[str, str], query: str = ""
+    ) -> bytes:
         return signed_head(
             ROOT, method="PUT", host=f"{self.node.host}:{self.node.s3_port}", path=path,
-            headers=headers, payload="UNSIGNED-PAYLOAD", content_length=size_bytes,
+            query=query, headers=headers, payload="UNSIGNED-PAYLOAD", content_length=size_bytes,
         )  # fmt: skip
 
 
@@ -312,3 +325,18 @@ def test_strangers_with_tls_give_way_to_newcomers(https: _TlsNode) -> None:
     assert https.begin(https.put_head("/bucket/k", 0)) == b"200"
     oldest.sendall(b"a")
     assert oldest.recv(100).split()[1] == b"200"
+
+
+def test_who_was_denied_is_a_stranger_still(https: _TlsNode) -> None:
+    """Scenario 44: one request each to a bucket with a policy, and connections without a key gave way to nobody."""
+    upload = b"PUT /bucket/%s HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n%s\r\n"
+    assert https.begin(https.put_head("/bucket", 0)) == b"200"
+    https.open_for_uploads("/bucket/open")
+    allowed = https.send(upload % (b"open", b"Expect: 100-continue\r\n"))
+    assert allowed.recv(100).split()[1] == b"100"
+
+    assert {https.begin(upload % (b"k", b"") + b"aG") for _ in range(260)} == {b"403"}
+
+    assert https.begin(https.put_head("/bucket/k", 0)) == b"200"
+    allowed.sendall(b"a")
+    assert allowed.recv(100).split()[1] == b"200"
