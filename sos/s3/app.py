@@ -73,8 +73,6 @@ class S3App:
     ) -> None:
         """``tls_bytes_max``: for what TLS reads ahead of all bodies."""
         self._tls_bytes_left = tls_bytes_max
-        # Forms get half of that: one is read before it has proved anything, so strangers could take all.
-        self._form_bytes_left = tls_bytes_max // 2
         self._is_memory_short = is_memory_short
         self._clock = clock
         self._gate: Gate | None = None
@@ -216,17 +214,19 @@ class S3App:
             seen.cors = await self._cors.cors_headers(head, target)
             if target.kind is Kind.PREFLIGHT:
                 return await self._cors.preflight(head, target)
-        forms = self._forms if target.kind is Kind.POST_OBJECT else None
+        if target.kind is Kind.POST_OBJECT and self._forms is not None:
+            # Not counted before it has proved anything: strangers would hold the room by stalling.
+            body.is_held_back = True
+            store = await self._forms.admit(head, target, body, connection)
+            ahead_bytes = self._take_room(body)
+            body.is_held_back = False
+            try:
+                return await store()
+            finally:
+                self._tls_bytes_left += ahead_bytes
         # Counted before anything is waited for: TLS reads on meanwhile.
-        ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
-        form_bytes = 0 if forms is None else ahead_bytes
-        if ahead_bytes > self._tls_bytes_left or form_bytes > self._form_bytes_left:
-            raise SlowDown(message="No memory is left for another upload.", close=True)
-        self._tls_bytes_left -= ahead_bytes
-        self._form_bytes_left -= form_bytes
+        ahead_bytes = self._take_room(body)
         try:
-            if forms is not None:
-                return await forms.post(head, target, body, connection)
             verified, key = await self._gate.admit(head, target.bucket)
             return await self._dispatch(
                 Exchange(
@@ -242,7 +242,14 @@ class S3App:
             )
         finally:
             self._tls_bytes_left += ahead_bytes
-            self._form_bytes_left += form_bytes
+
+    def _take_room(self, body: RequestBody) -> int:
+        """For what TLS reads ahead of ``body``; the caller gives so many bytes back. Raises: SlowDown."""
+        ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
+        if ahead_bytes > self._tls_bytes_left:
+            raise SlowDown(message="No memory is left for another upload.", close=True)
+        self._tls_bytes_left -= ahead_bytes
+        return ahead_bytes
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
         document = render_error(
@@ -322,9 +329,9 @@ def _tls_ahead_bytes(body: RequestBody) -> int:
 class Forms(Protocol):
     """Browser forms, which prove themselves (``handlers.post.PostHandlers``)."""
 
-    async def post(
+    async def admit(
         self, head: RequestHead, target: Target, raw: RequestBody, client: Client
-    ) -> Response: ...
+    ) -> Callable[[], Awaitable[Response]]: ...
 
 
 class CrossOrigin(Protocol):

@@ -68,6 +68,7 @@ class RequestBody:
         "_slow_s",
         "_waiter",
         "complete",
+        "is_held_back",
     )
 
     def __init__(self, head: WireHead, connection: BodySource, now: float) -> None:
@@ -75,6 +76,7 @@ class RequestBody:
         self._decoder = TransferDecoder() if head.chunked else None
         self._remaining = head.content_length or 0
         self.complete = not head.has_body  # all bytes were received
+        self.is_held_back = False  # the socket is read only while somebody waits for the next piece
         # Also before no bytes at all: botocore takes a final answer without the 100 for the end of the connection's
         # good times, and reads the next answer on it wrongly.
         self._continue_due = head.expects_continue and (
@@ -144,12 +146,14 @@ class RequestBody:
 
     @property
     def is_full(self) -> bool:
-        return self._queued_bytes >= self._queue_bytes_max
+        return self._queued_bytes >= (1 if self.is_held_back else self._queue_bytes_max)
 
     @property
     def has_room(self) -> bool:
         """Whether the socket may be read again: somebody waits for more, or enough of the queue is empty."""
-        return self._waiter is not None or self._queued_bytes < self._queue_bytes_max // 2
+        if self._waiter is not None:
+            return True
+        return not self.is_held_back and self._queued_bytes < self._queue_bytes_max // 2
 
     @property
     def is_ready(self) -> bool:

@@ -239,6 +239,7 @@ class _TlsNode:
 
     def connect(self) -> ssl.SSLSocket:
         client = self._trust.wrap_socket(_connect(self.node), server_hostname=self.node.host)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return self._stack.enter_context(client)
 
     def send(self, data: bytes) -> ssl.SSLSocket:
@@ -276,11 +277,13 @@ def https(tmp_path: Path) -> Iterator[_TlsNode]:
         yield _TlsNode(tmp_path, stack)
 
 
+@pytest.mark.parametrize("is_form", [False, True], ids=["PUT", "form"])
 def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_refused(
-    https: _TlsNode,
+    https: _TlsNode, is_form: bool
 ) -> None:
     """Scenario 45: each took a megabyte before the first had its turn, and 400 had the gateway killed."""
-    upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n" + bytes(MIB)
+    head = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n"
+    upload = (_form(b"k" * 19_000) if is_form else head) + bytes(MIB)
     clients = [https.connect() for _ in range(100)]
     before = _peak_bytes(https.node)
     with https.cluster.paused(https.node):
@@ -295,48 +298,44 @@ def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_r
     assert _peak_bytes(https.node) - before < 100 * 128 * KIB
 
 
-def test_forms_over_tls_are_counted_from_their_heads_and_leave_room_for_uploads(
-    https: _TlsNode,
-) -> None:
-    """Scenario 45: 400 without a key took 360 MiB. Nobody knows whose a form is before its fields have come."""
-    form = (
+def _form(key: bytes) -> bytes:
+    """A large one without a signature, up to where its file begins."""
+    part = b'--b\r\nContent-Disposition: form-data; name="%s"\r\n\r\n'
+    return (
         b"POST /bucket HTTP/1.1\r\nHost: h\r\nContent-Type: multipart/form-data; boundary=b\r\n"
-        b"Content-Length: 8000000\r\nExpect: 100-continue\r\n\r\n"
+        b"Content-Length: 8000000\r\n\r\n" + part % b"key" + key + b"\r\n" + part % b"file"
     )
-    begin = https.begin
-    assert begin(https.put_head("/bucket", 0)) == b"200"
 
+
+def test_forms_over_tls_count_as_uploads_once_they_have_proved_themselves(https: _TlsNode) -> None:
+    """Scenarios 44, 45: 16 without a key that stalled in their fields kept all large forms out."""
     upload = https.put_head("/bucket/k", 8 * MIB, ("expect", "100-continue"))
-    assert [begin(upload) for _ in range(7)] == [b"100"] * 7  # they take nothing of that half
+    denied = _form(b"k")
+    assert https.begin(https.put_head("/bucket", 0)) == b"200"
+    https.open_for_uploads("/bucket/open")
+    assert [https.begin(upload) for _ in range(15)] == [b"100"] * 15
 
-    assert [begin(form) for _ in range(18)] == [b"100"] * 8 + [b"503"] * 10
+    for _ in range(20):
+        https.send(denied[:-10])
 
-    assert [begin(upload) for _ in range(2)] == [b"100", b"503"]
+    assert https.begin(denied) == b"403"
+    https.send(_form(b"open"))
+    assert https.begin(_form(b"open")) == https.begin(upload) == b"503"
 
 
 def test_strangers_with_tls_give_way_to_newcomers(https: _TlsNode) -> None:
-    """Scenario 44: with one byte each they held all places, and came back as soon as their 10 s were over."""
-    oldest = https.send(https.put_head("/bucket", 0))
-    assert oldest.recv(4 * KIB).startswith(b"HTTP/1.1 200")
-    oldest.sendall(https.put_head("/bucket/k", 1))
-    for _ in range(255):
-        https.send(b"G")
-
-    assert https.begin(https.put_head("/bucket/k", 0)) == b"200"
-    oldest.sendall(b"a")
-    assert oldest.recv(100).split()[1] == b"200"
-
-
-def test_who_was_denied_is_a_stranger_still(https: _TlsNode) -> None:
-    """Scenario 44: one request each to a bucket with a policy, and connections without a key gave way to nobody."""
+    """Scenario 44: with one byte each they held all places; and so they did after one request each that was denied."""
     upload = b"PUT /bucket/%s HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n%s\r\n"
-    assert https.begin(https.put_head("/bucket", 0)) == b"200"
+    signed = https.send(https.put_head("/bucket", 0))
+    assert signed.recv(4 * KIB).startswith(b"HTTP/1.1 200")
+    signed.sendall(https.put_head("/bucket/k", 1))
     https.open_for_uploads("/bucket/open")
     allowed = https.send(upload % (b"open", b"Expect: 100-continue\r\n"))
     assert allowed.recv(100).split()[1] == b"100"
 
-    assert {https.begin(upload % (b"k", b"") + b"aG") for _ in range(260)} == {b"403"}
+    assert {https.begin(upload % (b"k", b"") + b"aG") for _ in range(255)} == {b"403"}
 
     assert https.begin(https.put_head("/bucket/k", 0)) == b"200"
-    allowed.sendall(b"a")
-    assert allowed.recv(100).split()[1] == b"200"
+    for oldest in (signed, allowed):
+        oldest.sendall(b"a")
+        assert oldest.recv(100).split()[1] == b"200"

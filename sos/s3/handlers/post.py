@@ -43,7 +43,7 @@ from sos.s3.xml import document, element
 from sos.service.requests import PutRequest, Target, UploadDigests
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Mapping
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 
     from sos.catalog.model import AccessKeyRecord, StoredHeaders
     from sos.clock import Clock
@@ -82,10 +82,10 @@ class PostHandlers:
         self._clock = clock
         self._keys = SigningKeys()
 
-    async def post(
+    async def admit(
         self, head: RequestHead, target: RequestTarget, raw: RawBody, client: Client
-    ) -> Response:
-        """PostObject (S3 API). 204, 200, 201 or 303, after commit."""
+    ) -> Callable[[], Awaitable[Response]]:
+        """PostObject (S3 API) up to its file. What it returns stores that: 204, 200, 201 or 303, after commit."""
         bucket = target.bucket
         parser = FormParser(parse_boundary(head.headers.get("content-type", "")))
         first = await _read_fields(parser, raw)
@@ -99,7 +99,7 @@ class PostHandlers:
         # Before the policy is asked: it speaks of keys as they will be (S3 API: PostObject).
         name = fields["key"].replace("${filename}", _base_name(parser.file_name))
         fields["key"] = name
-        key, policy = await self._admit(fields, bucket)
+        key, policy = await self._signer(fields, bucket)
         _check_name(name)
         tags = (
             parse_tagging(fields["tagging"].encode(), OBJECT_TAGS_MAX)
@@ -118,21 +118,27 @@ class PostHandlers:
             parse_digests(fields, UNSIGNED),
             None if policy is None else policy.length,
         )
-        result = await self._objects.put(
-            PutRequest(
-                target=Target(AccessKeyId(key.access_key), bucket, name),
-                headers=headers,
-                tags=tags,
-                lock=lock,
-            ),
-            body,
+        request = PutRequest(
+            target=Target(AccessKeyId(key.access_key), bucket, name),
+            headers=headers,
+            tags=tags,
+            lock=lock,
         )
-        if isinstance(result, Rejection):
-            raise s3_error_for(result, Subject(bucket=bucket, key=name, access_key=key.access_key))
-        assert isinstance(result, Stored)
-        return self._answer(head, fields, bucket, name, result)
+        subject = Subject(bucket=bucket, key=name, access_key=key.access_key)
+        refusal = await self._objects.check_write(request.target, request.condition)
+        if refusal is not None:
+            raise s3_error_for(refusal, subject)
 
-    async def _admit(
+        async def store() -> Response:
+            result = await self._objects.put(request, body)
+            if isinstance(result, Rejection):
+                raise s3_error_for(result, subject)
+            assert isinstance(result, Stored)
+            return self._answer(head, fields, bucket, name, result)
+
+        return store
+
+    async def _signer(
         self, fields: Mapping[str, str], bucket: str
     ) -> tuple[AccessKeyRecord, PostPolicy | None]:
         """Whose key signed the policy; a form without one is from nobody.
