@@ -31,6 +31,7 @@ _SWEPT_PAUSE_S: Final = 0.02
 _CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
 _TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
+_STRANGER_BYTES: Final = 32 * KIB  # with the largest head
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 # Every client is a stranger at first. They give way only while they hold over one place in four: were they fewer,
 # each newcomer would push out the one before it, and none be served.
@@ -123,8 +124,9 @@ class HttpServer:
         on_refused: Callable[[], None] = lambda: None,
         tls_bytes_max: int = GIB,
     ) -> None:
-        """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment."""
+        """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment; and for strangers."""
         self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
+        self._strangers_max = tls_bytes_max // _STRANGER_BYTES
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
@@ -272,7 +274,7 @@ class HttpServer:
         if not self._has_tls_place():
             self._on_refused()
             return _Refusal(self._refused)
-        if self._is_tls_full():
+        if self._is_tls_full() or len(self._strangers) >= self._strangers_max:
             self._end_oldest_stranger()
         self._connections.add(connection)
         self._strangers[connection] = None

@@ -121,7 +121,12 @@ def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
 def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
     """Scenario 45: only descriptors bounded them; 8,000 with half a head each had the gateway killed."""
     raise_descriptor_limit()
-    begun = b"GET /" + b"a" * (15 * KIB) + b" HTTP/1.1\r\nX: " + b"b" * (7 * KIB)
+    host = f"{small.host}:{small.s3_port}"
+    # Strangers would give way.
+    begun = signed_head(
+        ROOT, method="GET", host=host, path="/", payload="UNSIGNED-PAYLOAD", content_length=None
+    )
+    begun += b"GET /" + b"a" * (15 * KIB) + b" HTTP/1.1\r\nX: " + b"b" * (7 * KIB)
     with ExitStack() as stack:
         for count in range(4000):
             _is_refused(stack.enter_context(_connect(small)), begun)

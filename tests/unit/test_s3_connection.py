@@ -303,6 +303,25 @@ def test_unfinished_handshakes_give_way_to_newcomers(
     uvloop.run(scenario())
 
 
+def test_strangers_are_no_more_than_could_all_begin_a_head() -> None:
+    """Scenario 44: 6,000 with half a head each left a node with 256 MiB no memory for any newcomer."""
+
+    async def scenario() -> None:
+        server = HttpServer(Handler(), tls_bytes_max=16 * 32 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener)
+
+        silent = [await asyncio.open_connection(*listener.getsockname()) for _ in range(17)]
+
+        assert await asyncio.wait_for(silent[0][0].read(), 5) == b""
+        assert len(server.connections()) == 16
+        for _, writer in silent:
+            writer.transport.abort()
+        await server.close()
+
+    asyncio.run(scenario())
+
+
 def test_a_handshake_is_small(tmp_path: Path) -> None:
     """Scenario 45: TLS waits for a first message of 128 KiB, and 500 of them took all memory of a node with 256 MiB."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
