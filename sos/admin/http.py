@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from http import HTTPStatus
+from operator import attrgetter
 from typing import Final
 
-from sos.crowds import places
+from sos.crowds import giving_way, places
 from sos.limits import LISTEN_BACKLOG
 from sos.telemetry import log
 
@@ -23,6 +24,7 @@ _LENGTH_DIGITS_MAX: Final = 19  # int() refuses thousands of them with an error 
 _REQUEST_S_MAX: Final = 10.0  # for a body to come, and for an answer to be taken
 _IDLE_S_MAX: Final = 60.0
 _APART_S: Final = 0.004  # two requests, of whomever: Raft shares this loop
+_SHARED_APART_S: Final = 0.02  # two answers for one path: a status costs a round of Raft
 _CONNECTIONS_MAX: Final = 64
 _CONNECTIONS_SHARE: Final = 8  # of the core's descriptors
 
@@ -56,26 +58,38 @@ class BadRequest(Exception):
 Handler = Callable[[Request], Awaitable[Response]]
 
 
-@dataclass(slots=True, kw_only=True)
-class _State:
-    """What is known of the running connections."""
+@dataclass(slots=True, kw_only=True, eq=False)
+class _Client:
+    """One connection. ``turn``: shared by all of its host, so that hosts take turns."""
 
-    tasks: set[asyncio.Task[None]] = field(default_factory=set)
-    waiting: dict[asyncio.StreamWriter, None] = field(default_factory=dict)  # the longest first
-    is_closing: bool = False
+    host: str
+    turn: asyncio.Lock
+    task: asyncio.Task[None]
+    is_changing: bool = False  # its request may change something: it must hear the answer
 
 
 class HttpServer:
     """Serves ``handler`` on a listening socket."""
 
     def __init__(
-        self, handler: Handler, *, listener: socket.socket, at_once: Collection[str] = ()
+        self,
+        handler: Handler,
+        *,
+        listener: socket.socket,
+        at_once: Collection[str] = (),
+        shared: Collection[str] = (),
     ) -> None:
-        """``at_once``: paths that cost next to nothing, and so wait for no turn."""
+        """``at_once``: paths that cost next to nothing, and so wait for no turn.
+
+        ``shared``: paths whose GET tells everybody the same; all who wait for one have one turn, and one answer.
+        """
         self._at_once = at_once
+        self._shared_next_s = dict.fromkeys(shared, 0.0)
         self._handler = handler
         self._listener = listener
-        self._state = _State()
+        self._tasks: set[asyncio.Task[object]] = set()
+        self._clients: dict[_Client, None] = {}  # who was not served for the longest time first
+        self._coming: dict[str, asyncio.Task[Response]] = {}  # shared answers that are not begun
         self._turn = asyncio.Lock()
         self._next_turn_s = 0.0
 
@@ -87,78 +101,99 @@ class HttpServer:
     async def close(self) -> None:
         """Stop listening and end every connection."""
         self._server.close()
-        self._state.is_closing = True
-        for task in self._state.tasks:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._state.tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _keep(self, task: asyncio.Task[object]) -> None:
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        most = places(_CONNECTIONS_MAX, share=_CONNECTIONS_SHARE)
-        if len(self._state.tasks) >= most and not self._make_room():
-            writer.close()
-            return
-        self._state.tasks.add(task)
+        self._keep(task)
+        host = (writer.get_extra_info("peername") or ("",))[0]
+        turn = next((one.turn for one in self._clients if one.host == host), asyncio.Lock())
+        client = _Client(host=host, turn=turn, task=task)
+        self._clients[client] = None
+        self._make_room()
         try:
-            await self._serve(reader, writer)
+            await self._serve(client, reader, writer)
         except (ConnectionError, TimeoutError, asyncio.IncompleteReadError):
             return  # the client went away, or says nothing
         except asyncio.CancelledError:
-            # Ended by ``close``. asyncio's streams (3.11) report a cancelled connection as a failed callback.
-            if not self._state.is_closing:
-                raise
+            # It gave way, or ``close`` ended it. asyncio's streams (3.11) would report that as a failed callback.
+            return
         except Exception:  # noqa: BLE001 - a worker loop: a request's bug must not stop a core
             log.error("admin.request.bug", exc_info=True)
         finally:
-            self._state.tasks.discard(task)
+            self._clients.pop(client, None)
             writer.transport.abort()  # ``close`` would wait for a client that reads nothing
 
-    def _make_room(self) -> bool:
-        """Whoever was not served for the longest time gives way: clients that only hold their places lock no probe out."""
-        oldest = next(iter(self._state.waiting), None)
-        if oldest is not None:
-            del self._state.waiting[oldest]
-            oldest.transport.abort()
-        return oldest is not None
+    def _make_room(self) -> None:
+        """Clients that only hold their places, or flood them, lock no probe out."""
+        movable = [one for one in self._clients if not one.is_changing]
+        most = places(_CONNECTIONS_MAX, share=_CONNECTIONS_SHARE)
+        left = max(most - (len(self._clients) - len(movable)), 0)
+        for client in giving_way(movable, attrgetter("host"), most=left):
+            del self._clients[client]
+            client.task.cancel()
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve(
+        self, client: _Client, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         writer.transport.set_write_buffer_limits(0)  # so ``drain`` waits for the last byte
         is_open = True
         while is_open:
             try:
-                request = await self._next_request(reader, writer)
+                request = await _read_request(reader)
             except BadRequest as error:
                 is_open = False
                 writer.write(_encode(Response(status=error.status, body=b""), is_open=False))
             else:
                 is_open = request.headers.get("connection", "").lower() != "close"
-                response = await self._handler(request)
+                response = await self._answer(client, request)
                 if writer.is_closing():
                     return
                 writer.write(_encode(response, is_open=is_open, is_head=request.method == "HEAD"))
+                self._clients[client] = self._clients.pop(client, None)
             async with asyncio.timeout(_REQUEST_S_MAX):
                 await writer.drain()
 
-    async def _next_request(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> Request:
-        self._state.waiting[writer] = None
+    async def _answer(self, client: _Client, request: Request) -> Response:
+        is_read = request.method in ("GET", "HEAD")
+        if is_read and request.path in self._shared_next_s:
+            if request.path not in self._coming:
+                self._coming[request.path] = asyncio.create_task(self._answer_all(request))
+                self._keep(self._coming[request.path])
+            return await asyncio.shield(self._coming[request.path])
+        if request.path in self._at_once:
+            await asyncio.sleep(0)
+        else:
+            async with client.turn:
+                await self._wait_for_turn()
+        client.is_changing = not is_read
         try:
-            request = await _read_request(reader)
-            await (
-                asyncio.sleep(0) if request.path in self._at_once else self._wait_for_turn(writer)
-            )
+            return await self._handler(request)
         finally:
-            self._state.waiting.pop(writer, None)
-        return request
+            client.is_changing = False
 
-    async def _wait_for_turn(self, writer: asyncio.StreamWriter) -> None:
-        """Raises: ConnectionError: it gave way meanwhile."""
+    async def _answer_all(self, request: Request) -> Response:
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(self._shared_next_s[request.path] - loop.time())
+        await self._wait_for_turn()
+        self._shared_next_s[request.path] = loop.time() + _SHARED_APART_S
+        del self._coming[request.path]  # who asks from now on gets a later one
+        try:
+            return await self._handler(request)
+        except Exception:  # noqa: BLE001 - all may have left, and an error that nobody takes stops a core
+            log.error("admin.request.bug", exc_info=True)
+            return Response(status=500, body=b"")
+
+    async def _wait_for_turn(self) -> None:
         loop = asyncio.get_running_loop()
         async with self._turn:
-            if writer.is_closing():
-                raise ConnectionAbortedError
             await asyncio.sleep(self._next_turn_s - loop.time())
             self._next_turn_s = loop.time() + _APART_S
 

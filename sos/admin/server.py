@@ -25,6 +25,7 @@ _OLDER_CLIENT: Final = (
     "this `sos` is of an older release than the node: use the one that the node runs"
 )
 _OBJECTS: Final = "damaged_objects"
+_SAME_FOR_ALL: Final = ("/readyz", "/status", "/metrics", "/scrub")
 _SEALED_TYPE: Final = "application/octet-stream"
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -126,7 +127,9 @@ class AdminServer:
     ) -> None:
         self._handler = handler
         self._challenges = Challenges(clock, ids)
-        self._server = HttpServer(self._serve, listener=listener, at_once=("/healthz",))
+        self._server = HttpServer(
+            self._serve, listener=listener, at_once=("/healthz",), shared=_SAME_FOR_ALL
+        )
 
     async def start(self) -> None:
         await self._server.start()

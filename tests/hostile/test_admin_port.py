@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from typing import Any
 
 import pytest
@@ -159,6 +160,70 @@ def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> 
                 writer.write(b"GET %s HTTP/1.0\r\n\r\n" % path)
                 assert (await asyncio.wait_for(reader.read(), 10)).endswith(path)
                 writer.close()
+
+    asyncio.run(scenario())
+
+
+async def _ask(port: int, path: bytes, *, source: str = "127.0.0.1") -> asyncio.Task[bytes]:
+    """Send a request on a connection of its own; the answer, empty if there is none."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0))
+    writer.write(b"GET %s HTTP/1.0\r\n\r\n" % path)
+
+    async def answer() -> bytes:
+        with closing(writer), suppress(ConnectionError):
+            return await asyncio.wait_for(reader.read(), 5)
+        return b""
+
+    return asyncio.create_task(answer())
+
+
+def test_a_flood_from_one_host_pushes_out_no_other() -> None:
+    """Faults 85: the oldest gave way just before its turn; and nobody did while all waited for a leader."""
+
+    async def scenario() -> None:
+        async with _served() as (port, _, asked, release):
+            honest = await _ask(port, b"/honest")
+            await asked.wait()
+            flood = [await _ask(port, b"/x", source="127.0.0.2") for _ in range(100)]
+            assert await flood[0] == b""
+            late = await _ask(port, b"/late")
+            release.set()
+
+            assert (await honest).endswith(b"/honest")
+            assert (await late).endswith(b"/late")
+            assert not flood[-1].done()
+            await asyncio.gather(*flood)
+
+    asyncio.run(scenario())
+
+
+def test_who_ask_the_same_together_share_one_fresh_answer() -> None:
+    """Faults 85: a flood from a probe's own host took all turns. An answer that was begun earlier may be stale."""
+
+    async def scenario() -> None:
+        release, made = asyncio.Event(), asyncio.Queue[None]()
+        numbers = itertools.count(1)
+
+        async def handler(request: Request) -> Response:
+            number = next(numbers)
+            made.put_nowait(None)
+            await release.wait()
+            return Response(status=200, body=b"%d" % number)
+
+        with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as stack:
+            address = listener.getsockname()
+            for _ in range(30):
+                client = stack.enter_context(socket.create_connection(address))
+                client.sendall(b"GET /status HTTP/1.0\r\n\r\n")
+            server = HttpServer(handler, listener=listener, shared=("/status",))
+            await server.start()
+            await made.get()
+            late = await _ask(address[1], b"/status")
+            await made.get()
+            release.set()
+
+            assert (await late).endswith(b"\r\n2")
+            await server.close()
 
     asyncio.run(scenario())
 
