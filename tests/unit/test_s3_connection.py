@@ -349,8 +349,9 @@ def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path)
 
     async def scenario() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, what: told.append(what))
+        handler = Handler()  # kept: the loop would tell of its task, were that collected
         for turns in range(8):
-            server = HttpServer(Handler())
+            server = HttpServer(handler)
             listener = socket.create_server(("127.0.0.1", 0))
             await server.listen(listener, tls)
             socket.create_connection(listener.getsockname()).close()
