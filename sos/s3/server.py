@@ -209,9 +209,8 @@ class HttpServer:
             sock.close()
         finally:
             handshakes.pop(task, None)
-            del (
-                task
-            )  # cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay
+            # Cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay.
+            del task
 
     def _end_oldest_handshake(self) -> None:
         task, _ = self._handshakes.popitem(last=False)
