@@ -210,21 +210,19 @@ class S3App:
             raise ServiceUnavailable(
                 message="This node is starting, or its cluster is not formed yet.", close=True
             )
+        body.is_held_back = True  # until it has its room
         if "origin" in head.headers and self._cors is not None:
             seen.cors = await self._cors.cors_headers(head, target)
             if target.kind is Kind.PREFLIGHT:
                 return await self._cors.preflight(head, target)
         if target.kind is Kind.POST_OBJECT and self._forms is not None:
             # Not counted before it has proved anything: strangers would hold the room by stalling.
-            body.is_held_back = True
             store = await self._forms.admit(head, target, body, connection)
             ahead_bytes = self._take_room(body)
-            body.is_held_back = False
             try:
                 return await store()
             finally:
                 self._tls_bytes_left += ahead_bytes
-        # Counted before anything is waited for: TLS reads on meanwhile.
         ahead_bytes = self._take_room(body)
         try:
             verified, key = await self._gate.admit(head, target.bucket)
@@ -244,11 +242,12 @@ class S3App:
             self._tls_bytes_left += ahead_bytes
 
     def _take_room(self, body: RequestBody) -> int:
-        """For what TLS reads ahead of ``body``; the caller gives so many bytes back. Raises: SlowDown."""
+        """For what TLS reads ahead of ``body`` from now on; the caller gives so many bytes back. Raises: SlowDown."""
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
         if ahead_bytes > self._tls_bytes_left:
             raise SlowDown(message="No memory is left for another upload.", close=True)
         self._tls_bytes_left -= ahead_bytes
+        body.is_held_back = False
         return ahead_bytes
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:

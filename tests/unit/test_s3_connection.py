@@ -12,14 +12,16 @@ from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
+from typing import Any, cast
 from unittest.mock import create_autospec
 
 import pytest
 import uvloop
 
 from sos.catalog.model import ChecksumAlgorithm
+from sos.clock import ManualClock, ManualIds
 from sos.limits import HEADERS_S_MAX, KIB, MIB
+from sos.s3.app import S3App
 from sos.s3.body import Upload
 from sos.s3.checksums import DigestPlan
 from sos.s3.connection import Connection
@@ -29,7 +31,9 @@ from sos.s3.operations import BodyPlan
 from sos.s3.request_body import BodyIdle, RequestBody
 from sos.s3.server import HttpServer
 from sos.s3.sigv4 import Payload, PayloadMode
+from sos.s3.target import S3Settings
 from sos.s3.wire import HEAD_BYTES_MAX, WireError, WireHead
+from sos.telemetry import Metrics
 from sos.tls import tls_context
 from tests.compat.tls import make_certificate
 
@@ -105,6 +109,36 @@ def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
         handler.transport.resume_reading.assert_called_once()
         handler.connection.data_received(bytes(MIB // 4))
         assert await handler.bodies.get() == bytes(MIB // 2)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("line", [b"POST /bucket", b"PUT /bucket/k"])
+def test_a_browsers_upload_is_not_read_ahead_while_its_origin_is_looked_up(line: bytes) -> None:
+    """Scenario 45: that waits for a barrier, and with TLS each took 174 KiB meanwhile that nobody counted."""
+    head = (
+        b" HTTP/1.1\r\nHost: h\r\nOrigin: http://a\r\nContent-Length: 8000000\r\n"
+        b"Content-Type: multipart/form-data; boundary=b\r\n\r\n"
+    )
+
+    async def scenario() -> None:
+        looking = asyncio.Event()
+
+        async def cors_headers(*_: object) -> None:
+            looking.set()
+            await asyncio.Event().wait()
+
+        cluster: Any = SimpleNamespace(cors_headers=cors_headers)
+        app = S3App(settings=S3Settings(), ids=ManualIds(), metrics=Metrics(), clock=ManualClock())
+        app.open(cluster, cluster, cors=cluster, forms=cluster)
+        client = Handler()
+        client.connection.handler = app
+        client.connection.data_received(line + head)
+        await asyncio.wait_for(looking.wait(), 5)
+
+        client.connection.data_received(bytes(16 * KIB))
+
+        client.transport.pause_reading.assert_called_once()
 
     asyncio.run(scenario())
 
