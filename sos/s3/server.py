@@ -31,7 +31,9 @@ _SWEPT_PAUSE_S: Final = 0.02
 _CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
 _TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
-_STRANGER_BYTES: Final = 32 * KIB  # with the largest head
+# A stranger counts the first, and what it has sent, up to the second: a crowd that asks little must not be cut off.
+_STRANGER_BYTES_MIN: Final = 12 * KIB
+_STRANGER_BYTES_MAX: Final = 32 * KIB  # with the largest head
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
 # Every client is a stranger at first. They give way only while they hold over one place in four: were they fewer,
 # each newcomer would push out the one before it, and none be served.
@@ -48,19 +50,25 @@ class _Client(Connection):
     ``on_open`` may give a refusal, which takes its place.
     """
 
-    __slots__ = ("_on_admitted", "_on_open")
+    __slots__ = ("_on_admitted", "_on_data", "_on_open")
 
     def __init__(
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
         on_open: Callable[[Connection], _Refusal | None],
+        on_data: Callable[[Connection, int], None],
         on_admitted: Callable[[Connection], None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
         self._on_open = on_open
+        self._on_data = on_data
         self._on_admitted = on_admitted
+
+    def data_received(self, data: bytes) -> None:
+        super().data_received(data)
+        self._on_data(self, len(data))
 
     def note_admitted(self) -> None:
         self._on_admitted(self)
@@ -126,13 +134,13 @@ class HttpServer:
     ) -> None:
         """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment; and for strangers."""
         self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
-        self._strangers_max = tls_bytes_max // _STRANGER_BYTES
+        self._stranger_bytes_left = tls_bytes_max
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
-        # Those of which no request was signed or allowed, the oldest first.
-        self._strangers: OrderedDict[Connection, None] = OrderedDict()
+        # Those of which no request was signed or allowed, the oldest first, and the bytes that each counts.
+        self._strangers: OrderedDict[Connection, int] = OrderedDict()
         self._refused: set[_Refusal] = set()
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
@@ -227,7 +235,9 @@ class HttpServer:
         count = len(self._connections) + len(self._handshakes)
         if self._find_descriptor(count) and not self._lacks_memory(count) and self._has_tls_place():
             loop = asyncio.get_running_loop()
-            return _Client(self._handler, loop, self._remember, self._trust, self._forget)
+            return _Client(
+                self._handler, loop, self._remember, self._count, self._trust, self._forget
+            )
         self._on_refused()
         return _Refusal(self._refused)
 
@@ -264,7 +274,8 @@ class HttpServer:
         return not self._is_tls_full() or are_strangers_many
 
     def _end_oldest_stranger(self) -> None:
-        stranger, _ = self._strangers.popitem(last=False)
+        stranger, size_bytes = self._strangers.popitem(last=False)
+        self._stranger_bytes_left += size_bytes
         self._connections.remove(stranger)  # it tells of its end only in the next turn
         stranger.abort()
 
@@ -273,21 +284,31 @@ class HttpServer:
         if not self._has_tls_place():
             self._on_refused()
             return _Refusal(self._refused)
-        if self._is_tls_full() or len(self._strangers) >= self._strangers_max:
+        if self._is_tls_full():
             self._end_oldest_stranger()
         self._connections.add(connection)
-        self._strangers[connection] = None
+        self._strangers[connection] = 0
+        self._count(connection, _STRANGER_BYTES_MIN)
         self._idle.clear()
         if self._is_draining:
             connection.start_draining()
         return None
 
+    def _count(self, connection: Connection, size_bytes: int) -> None:
+        """So much more of a stranger; the oldest give way for it."""
+        if connection in self._strangers:
+            size_bytes = min(size_bytes, _STRANGER_BYTES_MAX - self._strangers[connection])
+            self._strangers[connection] += size_bytes
+            self._stranger_bytes_left -= size_bytes
+            while self._stranger_bytes_left < 0:
+                self._end_oldest_stranger()
+
     def _trust(self, connection: Connection) -> None:
-        self._strangers.pop(connection, None)
+        self._stranger_bytes_left += self._strangers.pop(connection, 0)
 
     def _forget(self, connection: Connection) -> None:
         self._connections.discard(connection)
-        self._strangers.pop(connection, None)
+        self._stranger_bytes_left += self._strangers.pop(connection, 0)
         if not self._connections:
             self._idle.set()
 

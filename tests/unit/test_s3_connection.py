@@ -337,19 +337,27 @@ def test_unfinished_handshakes_give_way_to_newcomers(
     uvloop.run(scenario())
 
 
-def test_strangers_are_no_more_than_could_all_begin_a_head() -> None:
-    """Scenario 44: 6,000 with half a head each left a node with 256 MiB no memory for any newcomer."""
+@pytest.mark.parametrize(("sent_bytes", "left"), [(0, 40), (100, 40), (22 * KIB, 16)])
+def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
+    """Scenario 44: 6,000 with half a head each left no memory for any newcomer; but a crowd that asks little has room."""
 
     async def scenario() -> None:
-        server = HttpServer(Handler(), tls_bytes_max=16 * 32 * KIB)
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=16 * 32 * KIB)
         listener = socket.create_server(("127.0.0.1", 0))
         await server.listen(listener)
+        clients = [await asyncio.open_connection(*listener.getsockname()) for _ in range(41)]
+        request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+        clients[-1][1].write(request)
+        await asyncio.wait_for(handler.bodies.get(), 5)
 
-        silent = [await asyncio.open_connection(*listener.getsockname()) for _ in range(17)]
+        for stranger in server.connections():
+            stranger.data_received(b"GET /".ljust(sent_bytes, b"a")[:sent_bytes])
 
-        assert await asyncio.wait_for(silent[0][0].read(), 5) == b""
-        assert len(server.connections()) == 16
-        for _, writer in silent:
+        assert len(server.connections()) == left + 1
+        if left < 40:
+            assert await asyncio.wait_for(clients[0][0].read(), 5) == b""
+        for _, writer in clients:
             writer.transport.abort()
         await server.close()
 
