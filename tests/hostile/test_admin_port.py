@@ -35,7 +35,7 @@ async def _served() -> AsyncIterator[
 
     (port,) = free_ports(1)
     listener = socket.create_server(("127.0.0.1", port))
-    server = HttpServer(handler, listener=listener, at_once=("/healthz",))
+    server = HttpServer(handler, listener=listener, at_once=("/healthz",), shared=("/scrub",))
     await server.start()
     try:
         yield port, told, asked, release
@@ -164,10 +164,12 @@ def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> 
     asyncio.run(scenario())
 
 
-async def _ask(port: int, path: bytes, *, source: str = "127.0.0.1") -> asyncio.Task[bytes]:
+async def _ask(
+    port: int, path: bytes, *, source: str = "127.0.0.1", method: bytes = b"GET"
+) -> asyncio.Task[bytes]:
     """Send a request on a connection of its own; the answer, empty if there is none."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0))
-    writer.write(b"GET %s HTTP/1.0\r\n\r\n" % path)
+    writer.write(b"%s %s HTTP/1.0\r\n\r\n" % (method, path))
 
     async def answer() -> bytes:
         with closing(writer), suppress(ConnectionError):
@@ -193,6 +195,23 @@ def test_a_flood_from_one_host_pushes_out_no_other() -> None:
             assert (await late).endswith(b"/late")
             assert not flood[-1].done()
             await asyncio.gather(*flood)
+
+    asyncio.run(scenario())
+
+
+def test_who_gives_way_is_no_change_and_takes_no_shared_answer_along() -> None:
+    """Faults 85: a change must be answered, and by itself."""
+
+    async def scenario() -> None:
+        async with _served() as (port, _, asked, release):
+            change = await _ask(port, b"/scrub", method=b"POST")
+            await asked.wait()
+            flood = [await _ask(port, b"/scrub") for _ in range(100)]
+            assert await flood[0] == b""
+            release.set()
+
+            assert (await change).endswith(b"/scrub")
+            assert all((await asyncio.gather(*flood))[-63:])
 
     asyncio.run(scenario())
 
