@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
+from collections.abc import Iterator
 from typing import Final
 
 from sos.catalog.codec import decode_result, encode_result
@@ -91,8 +92,13 @@ def encode_uploads_of(uploads: tuple[bytes, ...]) -> bytes:
 
 
 def decode_uploads_of(row_key: bytes, value: bytes) -> tuple[UploadId, ...]:
+    return tuple(each_upload_of(row_key, value))
+
+
+def each_upload_of(row_key: bytes, value: bytes) -> Iterator[UploadId]:
+    """For who wants only the first of thousands."""
     joined = decode_joined_uploads(row_key, value)
-    return tuple(UploadId(joined[at : at + _ID_BYTES]) for at in range(0, len(joined), _ID_BYTES))
+    return (UploadId(joined[at : at + _ID_BYTES]) for at in range(0, len(joined), _ID_BYTES))
 
 
 def decode_joined_uploads(row_key: bytes, value: bytes) -> bytes:

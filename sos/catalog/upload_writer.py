@@ -6,8 +6,9 @@ of as many in one DeleteObjects, would stop every node for seconds. So do the up
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import islice
+from collections.abc import Callable, Sequence
+from itertools import groupby, islice
+from operator import itemgetter
 from typing import Any, ClassVar, Final
 
 from sos.catalog import keys, upload_records
@@ -50,7 +51,10 @@ class UploadWriter(RowWriter):
             self._has_abandoned = False
             return
         bucket_id = int.from_bytes(row_key[keys.PREFIX_BYTES :], "big")
-        if self._drop_some(bucket_id, UPLOADS_DROPPED_MAX) < UPLOADS_DROPPED_MAX:
+        first = list(islice(self.uploads_of_bucket(bucket_id), UPLOADS_DROPPED_MAX))
+        for key, of_key in groupby(first, itemgetter(0)):
+            self._drop_first(bucket_id, key, [upload for _, upload in of_key])
+        if len(first) < UPLOADS_DROPPED_MAX:
             self._take(row_key)
 
     def _release_parts(self, write: writes.ReleaseParts) -> None:
@@ -118,19 +122,33 @@ class UploadWriter(RowWriter):
             self._take(row_key)
 
     def _drop_uploads(self, write: writes.DropUploads) -> None:
-        self._drop_some(write.bucket_id, None)
+        """One by one: the digests of older releases cover each step."""
+        for key, upload in list(self.uploads_of_bucket(write.bucket_id)):
+            self._remove_upload(write.bucket_id, key, upload)
+            self._release_parts(writes.ReleaseParts(upload))
 
     def _abandon_uploads(self, write: writes.AbandonUploads) -> None:
         self._add(keys.abandoned_key(write.bucket_id), upload_records.encode_abandoned())
         self._has_abandoned = True
 
-    def _drop_some(self, bucket_id: int, limit: int | None) -> int:
-        """Remove the first uploads of a bucket that is gone, and release their parts; how many."""
-        uploads = list(islice(self.uploads_of_bucket(bucket_id), limit))
-        for key, upload in uploads:
-            self._remove_upload(bucket_id, key, upload)
+    def _drop_first(self, bucket_id: int, key: bytes, uploads: Sequence[UploadId]) -> None:
+        """Remove the first uploads of a key, and release their parts.
+
+        The row that lists all of that key may be a megabyte. So it is written once, and is away meanwhile: a search for parts
+        that ends beside it would check it.
+        """
+        row_key = keys.tree_key(UPLOADS, bucket_id, key)
+        all_of_key = self._need(row_key, upload_records.decode_joined_uploads)
+        self._take(row_key)
+        for upload in uploads:
+            removed = self._take(keys.upload_key(upload))
+            assert removed is not None, "an upload that ends has a row"
             self._release_parts(writes.ReleaseParts(upload))
-        return len(uploads)
+        _, left = upload_records.uploads_around(all_of_key, uploads[-1])
+        if left:
+            self._add(row_key, upload_records.encode_uploads_of((left,)))
+        elif len(key) > PIECE:
+            self._count_pointers(bucket_id, key, -1, UPLOADS)
 
     # --- parts ------------------------------------------------------------------------------------
     def _put_part(self, write: writes.PutPart) -> None:

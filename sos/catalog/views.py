@@ -160,7 +160,7 @@ class RowReader:
     def uploads_of_bucket(self, bucket_id: int) -> Iterator[tuple[bytes, UploadId]]:
         """Each upload in progress behind its key, by key."""
         for key, row_key, value in rows_from(self._transaction, bucket_id, b"", keys.UPLOADS):
-            for upload in upload_records.decode_uploads_of(row_key, value):
+            for upload in upload_records.each_upload_of(row_key, value):
                 yield key, upload
 
     def part(self, upload: UploadId, number: int) -> PartRecord | None:

@@ -434,7 +434,9 @@ commands: st.SearchStrategy[Command] = (
             ).map(tuple),
         ),
         st.builds(CreateBucket, access_key=access_keys, bucket=buckets, created_ms=numbers),
-        st.builds(DeleteBucket, access_key=access_keys, bucket=buckets),
+        st.builds(
+            DeleteBucket, access_key=access_keys, bucket=buckets, abandons_uploads=st.booleans()
+        ),
         st.builds(ReportHolders, node=nodes, sequence=numbers, gained=many_blobs, lost=many_blobs),
         st.builds(RaiseSweepFloor, floor_index=numbers),
         st.builds(RaiseLevel),

@@ -11,6 +11,7 @@ import pytest
 
 from sos.catalog.answers import Done, PartFault, PartRefused, Rejection, Result, UploadCreated
 from sos.catalog.audit import audit
+from sos.catalog.batch import PAGE_BYTES
 from sos.catalog.commands import (
     AbortUpload,
     Command,
@@ -349,6 +350,19 @@ def test_abandoned_uploads_end_at_once_and_go_with_the_entries_that_follow(
     with catalog.store.view() as view:
         page = view.list_uploads(catalog.bucket().bucket_id, limit=10)
     assert [record.upload for record in page.uploads] == [own]
+
+
+def test_abandoned_uploads_of_one_key_cost_one_write_of_its_row(catalog: Catalog) -> None:
+    """It lists them all: written anew for each, with 50,000 every entry held every core for 0.4 s."""
+    for _ in range(UPLOADS_DROPPED_MAX + 1):
+        catalog.create()
+    catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True))
+
+    catalog.store.apply([catalog.log.payload(b"")], hold=True)
+
+    rows_written = catalog.store.held_bytes // PAGE_BYTES
+    catalog.store.commit()
+    assert rows_written == UPLOADS_DROPPED_MAX + 2  # that row goes, and comes back shorter
 
 
 def test_a_complete_that_is_refused_reads_no_more_parts_than_it_lists(catalog: Catalog) -> None:
