@@ -14,6 +14,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from enum import Enum
 from math import inf
 from pathlib import Path
@@ -340,6 +341,7 @@ class RoomWaits:
         self._supervision = supervision
         self._start = start
         self._started: dict[Node, float] = {}
+        self._waits: dict[Node, ExitStack] = {}  # what each holds
 
     def begin(self, node: Node) -> None:
         """It has ended with ``EXIT_FULL``."""
@@ -347,20 +349,28 @@ class RoomWaits:
         now = time.monotonic()
         is_again = now - self._started.get(node, -inf) < _REVIVAL_CALM_S
         not_before = now + _ROOM_AGAIN_S if is_again else now
-        stand_in = _stand_in(node.config)
+        wait = self._waits[node] = ExitStack()
+        if (stand_in := _stand_in(node.config)) is not None:
+            wait.callback(stand_in.close)
 
         def look() -> None:
+            if self._waits.get(node) is not wait:
+                return
             if stand_in is not None:
                 stand_in.answer()
             if time.monotonic() < not_before or not has_room_again(node.config):
                 self._supervision.later(_ROOM_LOOK_S, look)
                 return
-            if stand_in is not None:
-                stand_in.close()
+            self.end(node)
             self._started[node] = time.monotonic()
             self._start(node)
 
         self._supervision.later(_ROOM_LOOK_S, look)
+
+    def end(self, node: Node) -> None:
+        """If it waits: it is not started from here, and its admin port is free again."""
+        if node in self._waits:
+            self._waits.pop(node).close()
 
 
 def _stand_in(config: Config) -> StandIn | None:

@@ -64,6 +64,7 @@ class DemoControl:
         self._progress = Progress(console)
         self._supervision = supervision
         self._held: set[Node] = set()
+        self.room_waits = RoomWaits(supervision, self.start)  # main thread only
 
     def endpoint(self, number: int) -> Address:
         """The S3 address of node ``number`` (from 1)."""
@@ -85,6 +86,7 @@ class DemoControl:
 
         def action() -> None:
             self._held.add(node)
+            self.room_waits.end(node)
             node.kill()
             done.set()
 
@@ -263,7 +265,6 @@ class _Restarter:
         self._control = control
         self._supervision = supervision
         self._deaths: dict[Node, list[float]] = {}
-        self._room_waits = RoomWaits(supervision, control.start)
 
     def __call__(self, node: Node) -> None:
         name, console = node.config.node.name, self._control.console
@@ -271,7 +272,7 @@ class _Restarter:
             return
         if node.exit_code == EXIT_FULL:
             console.print(f"{name} has no space left on its disk: free some, and it starts again")
-            self._room_waits.begin(node)
+            self._control.room_waits.begin(node)
             return
         now = time.monotonic()
         deaths = [at for at in self._deaths.get(node, []) if now - at < _CALM_S] + [now]

@@ -12,10 +12,15 @@ import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
+from sos.cli import demo as demo_command
+from sos.errors import EXIT_FULL
+from sos.supervisor import NodePhase, Supervision
 from tests.faults import tmpfs
 from tests.faults.capabilities import needs
 from tests.integration.cluster import (
@@ -213,6 +218,27 @@ def test_a_demo_waits_for_room(tmp_path: Path) -> None:
         finally:
             demo.process.terminate()
             assert demo.finish() == 0
+
+
+def test_a_walk_that_kills_a_node_ends_its_wait_for_room(tmp_path: Path) -> None:
+    """Else `bring_back` found the admin port taken, or started a node that ran already; either ended the demo."""
+    (node,) = nodes = demo_command._open(1, str(tmp_path), *free_demo_ports())
+    supervision = Supervision(nodes)
+    control = demo_command.DemoControl(nodes, supervision, Console(quiet=True))
+    node.launcher.close()
+    node.phase, node.exit_code = NodePhase.DEAD, EXIT_FULL
+    demo_command._Restarter(control, supervision)(node)
+
+    def walk() -> None:
+        control.kill(1)
+        control.finish(0)
+
+    with supervision._waker, supervision._wakee, ThreadPoolExecutor(1) as pool:
+        pool.submit(walk)
+        supervision.run()
+
+    node.launcher.open()
+    node.launcher.close()
 
 
 def test_a_node_without_standard_streams_serves(tmp_path: Path) -> None:
