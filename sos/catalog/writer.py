@@ -267,7 +267,8 @@ class RowWriter(RowReader):
         record = write.record
         row_key = keys.blob_key(record.blob)
         # Beside a rotten key the new row would end searches as a sound one, and the sweep unlink what they miss.
-        check_absent(self._transaction, row_key)
+        before = self._value(row_key)
+        assert before is None, "a blob that is added has a row"
         self._add(row_key, records.encode_blob(record))
         self.state.blob_count += 1
         self.state.blob_bytes += record.size_bytes

@@ -19,13 +19,15 @@ from sos.catalog import keys
 from sos.catalog.answers import ForgottenBlob, MemberList, OwedBlob, Rejection
 from sos.catalog.codec import decode_result, encode_command, encode_entry, encode_members
 from sos.catalog.commands import Command, CreateBucket, Operation, ReportHolders
-from sos.catalog.environment import READERS_MAX, read_pointer, used_bytes
+from sos.catalog.environment import READERS_MAX, begin, read_pointer, used_bytes
 from sos.catalog.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.probe import probe
 from sos.catalog.reader import CatalogReader, ViewBehind
 from sos.catalog.records import decode_inline, encode_inline, seal
+from sos.catalog.rules.view import AddBlob
 from sos.catalog.store import CatalogStore, check_snapshot, verify_snapshot
 from sos.catalog.views import View
+from sos.catalog.writer import RowWriter
 from sos.core.stopped import StoppedReaders
 from sos.errors import (
     EXIT_BUG,
@@ -169,6 +171,19 @@ def test_a_batch_that_fails_changes_nothing_and_ends_the_store(path: Path) -> No
         assert view.digests() == before
         assert view.object(bucket_of(view).bucket_id, "a") is None
     assert len(store.apply([good])) == 1
+
+
+def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
+    """Decision 114: a rule that did so would do it on every member, and all would be emptied at one entry."""
+    with closing(CatalogStore.create(path, formation())) as store:
+        run(store, Log(), create_bucket(), put("key", blob_body(1)))
+        with store.view() as view:
+            (record,), state = view.blobs(), view.state()
+
+        writer = RowWriter(begin(store._environment, write=True), state)
+        with pytest.raises(AssertionError):
+            writer.perform(AddBlob(record))
+        writer.abort()
 
 
 @needs("tmpfs")
