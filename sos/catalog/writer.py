@@ -29,6 +29,7 @@ from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, State, checksum, re
 from sos.catalog.rules import view as writes
 from sos.catalog.seeking import check_absent
 from sos.catalog.views import RowReader
+from sos.errors import Corruption
 from sos.levels import FOURTH
 from sos.packing import pack
 
@@ -156,8 +157,11 @@ class RowWriter(RowReader):
         value = self._pop(row_key)
         if value is None:
             check_absent(self._transaction, row_key)
-        else:
-            records.unseal(row_key, value)  # another row's key may have rotted into this one
+        elif self._get(row_key) is not None:
+            raise Corruption(
+                f"{keys.describe(row_key)}: the key of another row has become this one"
+            )
+        else:  # unchecked: rot in what nobody reads any more goes with it
             self._sum -= record_hash(value)
             self._trail.append(b"-" + value[:CHECKSUM_BYTES])
         return value
@@ -287,7 +291,8 @@ class RowWriter(RowReader):
                 continue
             body, size_bytes = held
             self._overwrite(row_key, before, body)
-            if self._take(owed + blob) is not None:
+            if (value := self._take(owed + blob)) is not None:
+                records.unseal(owed + blob, value)
                 settled += 1
                 settled_bytes += size_bytes
         if settled and node not in self._dropping:

@@ -30,6 +30,7 @@ from sos.catalog.store import CatalogStore
 from sos.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.suspicion import suspect
 from tests.faults.pages import free_number, free_root
+from tests.faults.rot import write_over
 from tests.unit.catalog_samples import (
     NODES,
     ROOT,
@@ -191,6 +192,23 @@ def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path
     run(store, log, put("first"))
     _rot_key(tmp_path, keys.REQUEST + b"session1" + (1).to_bytes(8, "big"), at=-5)
     _ends_damaged(store, log, put("second"))
+
+
+def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
+    tmp_path: Path,
+) -> None:
+    """Scenario 50: nobody reads it any more, and an only member could not be made anew."""
+    store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
+    run(store, log, create_bucket(), put("one"), put("other"))
+    with store.view() as view:
+        _, (_, value), _ = view._rows(keys.REQUEST, keys.REQUEST)  # no search ends beside it
+    write_over(store.file, value, value[:-1] + bytes([value[-1] ^ 1]))
+
+    with closing(store):
+        run(store, log, put("first"))
+        run(store, log, put("second"))
+        with store.view() as view:
+            assert view.scan_digest() == view.digests().record_sum
 
 
 @pytest.mark.parametrize("buckets", range(4))  # which of two equal keys a search finds
