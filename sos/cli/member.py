@@ -163,15 +163,16 @@ def _change(
         with LiveLine(console) as line:
             answered_at = led_at = moved_at = time.monotonic()
             while True:
-                answer = _ask(admin, secret, document)
+                try:
+                    answer = _ask(admin, secret, document)
+                    answered_at = time.monotonic()
+                except AdminUnreachable as error:
+                    if not has_worked or time.monotonic() - answered_at > _SILENT_S_MAX:
+                        fail(
+                            f"{error}; ask another node with --admin: the same command goes on from where it is"
+                        )
+                    answer = None
                 now = time.monotonic()
-                if answer is not None:
-                    answered_at = now
-                elif not has_worked or now - answered_at > _SILENT_S_MAX:
-                    fail(
-                        f"no answer from the admin listener at {admin}: ask another node with --admin; "
-                        "the same command goes on from where it is"
-                    )
                 state = "unknown" if answer is None else answer["state"]
                 if state != "unknown":
                     led_at = now
@@ -202,14 +203,11 @@ def _change(
     click.echo(f"{what}: {answer['reason']}")
 
 
-def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any] | None:
-    """What the node says now; None: nothing. Raises: CommandFailed, AdminRefused."""
-    try:
-        answer = ask(
-            admin, "POST", "/member", body=document, root_secret_key=secret, timeout_s=_ANSWER_S_MAX
-        )
-    except AdminUnreachable:
-        return None
+def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any]:
+    """What the node says now. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
+    answer = ask(
+        admin, "POST", "/member", body=document, root_secret_key=secret, timeout_s=_ANSWER_S_MAX
+    )
     if not isinstance(answer.body, dict):
         fail(f"the node at {admin} answered {answer.status}: {answer.words}")
     if answer.status == 503:

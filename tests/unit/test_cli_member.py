@@ -10,7 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.client import AdminAnswer, AdminUnreachable
+from sos.admin.client import AdminAnswer, AdminUnreachable, WaitsForRoom
 from sos.cli import member as module
 from sos.cli.member import member
 from sos.cli.status import show
@@ -97,6 +97,13 @@ def test_a_node_that_is_away_for_a_while_is_asked_again(run: Callable[..., Resul
     assert "ask another node with --admin" in lost.stderr
     never = run(away, "remove", "n3")
     assert never.exit_code == 1
+
+
+def test_it_says_why_the_node_cannot_be_asked(run: Callable[..., Result]) -> None:
+    """One that waits for room had said so, and was called silent."""
+    ended = run([WaitsForRoom("n1 has stopped and waits for room")], "remove", "n3")
+    assert (ended.exit_code, ended.stdout) == (1, "")
+    assert "n1 has stopped and waits for room; ask another node" in ended.stderr
 
 
 def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) -> None:
