@@ -91,7 +91,7 @@ MULTIPART_BYTES_MAX: Final = 50 * 1000**4  # of an object uploaded in parts
 # How long a Complete or Abort is answered again the same.
 FINISHED_UPLOAD_MS: Final = 24 * 3600 * 1000
 PARTS_RELEASED_MAX: Final = 256  # of forgotten objects, with each log entry: about 5 ms
-UPLOADS_DROPPED_MAX: Final = 256  # of deleted buckets, likewise
+UPLOADS_DROPPED_MAX: Final = 256  # of deleted buckets, likewise: 25 to 40 ms with a part each
 UPLOADS_AT_ONCE_MAX: Final = 2000  # so many go in one step with their bucket: about 50 ms
 KEY_BYTES_MAX: Final = 1024
 METADATA_BYTES_MAX: Final = 2048

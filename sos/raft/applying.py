@@ -23,6 +23,7 @@ from sos.raft.proposals import PROPOSED_KINDS, Proposals
 # Bytes do not tell how long entries take, and the heartbeats wait meanwhile.
 _TURN_S: Final = 0.05
 _RUN_BYTES: Final = 16 * KIB  # between two looks at the clock
+_RUN_ENTRIES: Final = 4  # likewise: even an empty one goes on with what earlier ones left to do
 # A newcomer commits after so much work, or after so many times what its last commit took: all who share its disk wait
 # for each, and a slow disk must not keep it behind for ever (docs/decisions/0101).
 _NEWCOMER_WORK_S: Final = 0.005
@@ -150,7 +151,7 @@ class Applying:
         ends_s = min(self._clock.monotonic() + _TURN_S, self._enough_at_s)
         while True:
             # No more than is applied: the next turn would read the rest again.
-            entries = self._log.read_entries(first, stop - first, _RUN_BYTES)
+            entries = self._log.read_entries(first, min(stop - first, _RUN_ENTRIES), _RUN_BYTES)
             run_bytes = sum([len(entry[0]) for entry in entries])
             if applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max:
                 return first - 1

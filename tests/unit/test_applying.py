@@ -163,6 +163,18 @@ def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
     assert node.entries_read == 10, "what a turn leaves is not read for it"
 
 
+def test_a_turn_ends_in_time_also_if_its_entries_are_empty() -> None:
+    """Decision 113: each takes 256 abandoned uploads along, also those that elections add."""
+    machine = _Slow(entry_s=0.04)
+    node = _Behind(last=200)
+    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
+    began_s = machine.clock.monotonic()
+
+    applying.turn()
+
+    assert 0 < machine.clock.monotonic() - began_s < 0.2
+
+
 @pytest.mark.parametrize(("commit_s", "most"), [(0.001, 6), (0.04, 81)], ids=["ssd", "slow disk"])
 def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, most: int) -> None:
     """Decision 101: a commit of 16 MiB kept the syncs of clients on the same disk waiting for 30 ms."""
