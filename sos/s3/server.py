@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
@@ -12,6 +11,7 @@ from sos.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.listening import Listener
 from sos.s3.connection import LINGER_S_MAX, Connection
 from sos.s3.errors import SlowDown
+from sos.s3.strangers import Strangers
 from sos.s3.tls_reads import accept_tls
 from sos.s3.wire import render_head
 from sos.s3.xml import DECLARATION, element
@@ -31,17 +31,9 @@ _SWEPT_PAUSE_S: Final = 0.02
 _CLIENTS_SHARE: Final = 2
 _CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
 _TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
-# A stranger counts the first, and what it has sent, up to the second: a crowd that asks little must not be cut off.
-_STRANGER_BYTES_MIN: Final = 12 * KIB
-_STRANGER_BYTES_MAX: Final = 32 * KIB  # with the largest head
 _CLIENTS_MIN: Final = 16  # so few are not why memory is short
-# Every client is a stranger at first. They give way only while they hold over one place in four: were they fewer,
-# each newcomer would push out the one before it, and none be served.
-_STRANGERS_SHARE: Final = 4
 _REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
 _LOG_S: Final = 10.0
-
-_Handshakes = OrderedDict[asyncio.Task[None], None]
 
 
 class _Client(Connection):
@@ -50,28 +42,36 @@ class _Client(Connection):
     ``on_open`` may give a refusal, which takes its place.
     """
 
-    __slots__ = ("_on_admitted", "_on_data", "_on_open")
+    __slots__ = ("_on_open", "_strangers", "handshake")
 
     def __init__(
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
-        on_open: Callable[[Connection], _Refusal | None],
-        on_data: Callable[[Connection, int], None],
-        on_admitted: Callable[[Connection], None],
+        strangers: Strangers[_Client],
+        on_open: Callable[[_Client], _Refusal | None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
+        self._strangers = strangers
         self._on_open = on_open
-        self._on_data = on_data
-        self._on_admitted = on_admitted
+        self.handshake: asyncio.Task[None] | None = None  # while it is under way
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        self._on_data(self, len(data))
+        self._strangers.note_received(self, len(data))
 
     def note_admitted(self) -> None:
-        self._on_admitted(self)
+        self._strangers.discard(self)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._strangers.discard(self)
+        super().connection_lost(exc)
+
+    def abort(self) -> None:
+        if self.handshake is not None:
+            self.handshake.cancel()
+        super().abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         refusal = self._on_open(self)
@@ -104,9 +104,6 @@ class _Refusal(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._others.discard(self)
 
-    def wants_body(self) -> bool:
-        return False
-
 
 def _crowded() -> bytes:
     error = SlowDown(message="Too many connections are open. Please try again later.")
@@ -134,20 +131,16 @@ class HttpServer:
     ) -> None:
         """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment; and for strangers."""
         self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
-        self._stranger_bytes_left = tls_bytes_max
         self._on_refused = on_refused
         self._handler = handler
         self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
-        # Those of which no request was signed or allowed, the oldest first, and the bytes that each counts.
-        self._strangers: OrderedDict[Connection, int] = OrderedDict()
+        self._strangers: Strangers[_Client] = Strangers(tls_bytes_max, self._cut_off)
         self._refused: set[_Refusal] = set()
+        self._refused_handshakes = 0
         self._crowded_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
         self._tls_ports: list[tuple[Listener, socket.socket]] = []
-        # Under way, the oldest first: of those who will be clients, and of those who will be refused.
-        self._handshakes: _Handshakes = OrderedDict()
-        self._refused_handshakes: _Handshakes = OrderedDict()
         self._idle = asyncio.Event()
         self._idle.set()
         self._is_draining = False
@@ -164,7 +157,7 @@ class HttpServer:
         else:  # the loop's own server tells of nobody before the handshake is over
             # One at a time: gateways that share the socket also share a burst.
             accepting = Listener(
-                listener, partial(self._shake_hands, tls), name="s3", accepts_per_turn=1
+                listener, partial(self._accept_tls, tls), name="s3", accepts_per_turn=1
             )
             accepting.start(loop)
             self._tls_ports.append((accepting, listener))
@@ -198,31 +191,40 @@ class HttpServer:
         """The connections that are open now."""
         return list(self._connections)
 
-    async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
-        """Who is still silent holds a descriptor, too, and as much memory as a connection."""
+    async def _accept_tls(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
         protocol = self._make_connection()
-        is_refused = isinstance(protocol, _Refusal)
-        if is_refused and len(self._refused_handshakes) >= _REFUSED_MAX:
-            sock.close()
-            return
-        task = asyncio.current_task()
-        assert task is not None
-        handshakes = self._refused_handshakes if is_refused else self._handshakes
-        handshakes[task] = None
-        if len(self._handshakes) > max(self._tls_clients_max, _CLIENTS_MIN):
-            self._end_oldest_handshake()
         try:
-            await accept_tls(sock, tls, protocol, protocol.wants_body)
+            if isinstance(protocol, _Client):
+                await self._shake_hands(tls, sock, protocol)
+            else:
+                await self._refuse_tls(tls, sock, protocol)
         except OSError:  # also of TLS, and its deadline
             sock.close()
-        finally:
-            handshakes.pop(task, None)
-            # Cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay.
-            del task
 
-    def _end_oldest_handshake(self) -> None:
-        task, _ = self._handshakes.popitem(last=False)
-        task.cancel()
+    async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket, client: _Client) -> None:
+        """Who is still silent holds a descriptor and memory, too."""
+        client.handshake = asyncio.current_task()
+        try:
+            self._strangers.add_handshake(client, client.loop.time())
+            on_read = partial(self._strangers.note_received, client)
+            await accept_tls(sock, tls, client, client.wants_body, on_read)
+        finally:
+            # Cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay.
+            client.handshake = None
+            if client not in self._connections:
+                self._strangers.discard(client)
+
+    async def _refuse_tls(
+        self, tls: ssl.SSLContext, sock: socket.socket, refusal: _Refusal
+    ) -> None:
+        if self._refused_handshakes >= _REFUSED_MAX:
+            sock.close()
+            return
+        self._refused_handshakes += 1
+        try:
+            await accept_tls(sock, tls, refusal, lambda: False, lambda _: None)
+        finally:
+            self._refused_handshakes -= 1
 
     def _make_connection(self) -> _Client | _Refusal:
         """After an error in here uvloop would accept nobody ever again."""
@@ -232,17 +234,15 @@ class HttpServer:
             return _Refusal(self._refused)
 
     def _admit(self) -> _Client | _Refusal:
-        count = len(self._connections) + len(self._handshakes)
-        if self._find_descriptor(count) and not self._lacks_memory(count) and self._has_tls_place():
+        count = len(self._connections) + self._strangers.handshakes
+        if self._find_descriptor(count) and self._has_tls_place() and not self._lacks_memory(count):
             loop = asyncio.get_running_loop()
-            return _Client(
-                self._handler, loop, self._remember, self._count, self._trust, self._forget
-            )
+            return _Client(self._handler, loop, self._strangers, self._remember, self._forget)
         self._on_refused()
         return _Refusal(self._refused)
 
     def _find_descriptor(self, connections: int) -> bool:
-        """Whether one is left for a newcomer, if need be that of a stranger or of a handshake."""
+        """Whether one is left for a newcomer, if need be that of a stranger."""
         most = places(_CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
@@ -250,14 +250,9 @@ class HttpServer:
         if now - self._crowded_logged_s >= _LOG_S:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
-        # Of the larger group: else a few handshakes would push each other out while strangers stay.
-        shaking, strangers = len(self._handshakes), len(self._strangers)
-        if (shaking + strangers) * _STRANGERS_SHARE <= most:
+        if not self._strangers.are_many_of(most):
             return False
-        if shaking > strangers:
-            self._end_oldest_handshake()
-        else:
-            self._end_oldest_stranger()
+        self._strangers.end_oldest()
         return True
 
     def _lacks_memory(self, connections: int) -> bool:
@@ -270,45 +265,29 @@ class HttpServer:
 
     def _has_tls_place(self) -> bool:
         """Nobody gives way for it before the handshake is over."""
-        are_strangers_many = len(self._strangers) * _STRANGERS_SHARE > self._tls_clients_max
-        return not self._is_tls_full() or are_strangers_many
+        most = self._tls_clients_max
+        return not self._is_tls_full() or self._strangers.are_many_connections_of(most)
 
-    def _end_oldest_stranger(self) -> None:
-        stranger, size_bytes = self._strangers.popitem(last=False)
-        self._stranger_bytes_left += size_bytes
-        self._connections.remove(stranger)  # it tells of its end only in the next turn
+    def _cut_off(self, stranger: _Client) -> None:
+        self._connections.discard(stranger)  # it tells of its end only in the next turn
         stranger.abort()
 
-    def _remember(self, connection: Connection) -> _Refusal | None:
+    def _remember(self, client: _Client) -> _Refusal | None:
         # Others may have come since its handshake began.
         if not self._has_tls_place():
             self._on_refused()
             return _Refusal(self._refused)
         if self._is_tls_full():
-            self._end_oldest_stranger()
-        self._connections.add(connection)
-        self._strangers[connection] = 0
-        self._count(connection, _STRANGER_BYTES_MIN)
+            self._strangers.end_oldest_connection()
+        self._connections.add(client)
+        self._strangers.add_connection(client, client.loop.time())
         self._idle.clear()
         if self._is_draining:
-            connection.start_draining()
+            client.start_draining()
         return None
-
-    def _count(self, connection: Connection, size_bytes: int) -> None:
-        """So much more of a stranger; the oldest give way for it."""
-        if connection in self._strangers:
-            size_bytes = min(size_bytes, _STRANGER_BYTES_MAX - self._strangers[connection])
-            self._strangers[connection] += size_bytes
-            self._stranger_bytes_left -= size_bytes
-            while self._stranger_bytes_left < 0:
-                self._end_oldest_stranger()
-
-    def _trust(self, connection: Connection) -> None:
-        self._stranger_bytes_left += self._strangers.pop(connection, 0)
 
     def _forget(self, connection: Connection) -> None:
         self._connections.discard(connection)
-        self._stranger_bytes_left += self._strangers.pop(connection, 0)
         if not self._connections:
             self._idle.set()
 

@@ -29,8 +29,12 @@ async def accept_tls(
     context: ssl.SSLContext,
     protocol: asyncio.Protocol,
     wants_much: Callable[[], bool],
+    on_read: Callable[[int], None],
 ) -> None:
-    """As ``connect_accepted_socket`` with ``ssl``: until the handshake is over. Raises: OSError, also of TLS and its deadline."""
+    """As ``connect_accepted_socket`` with ``ssl``: until the handshake is over, of whose bytes ``on_read`` is told.
+
+    Raises: OSError, also of TLS and its deadline.
+    """
     loop = asyncio.get_running_loop()
     shaken = loop.create_future()
     tls = SSLProtocol(
@@ -38,7 +42,7 @@ async def accept_tls(
     )
     try:
         transport, _ = await loop.connect_accepted_socket(
-            partial(_Sips, tls, shaken, wants_much), sock
+            partial(_Sips, tls, shaken, wants_much, on_read), sock
         )
     except BaseException:
         shaken.cancel()  # also if it has failed already: else the loop logs that
@@ -53,18 +57,20 @@ async def accept_tls(
 class _Sips(asyncio.BufferedProtocol):
     """Between a socket and its TLS; changes only how much one look takes, and how much a handshake."""
 
-    __slots__ = ("_handshake_bytes", "_shaken", "_tls", "_transport", "_wants_much")
+    __slots__ = ("_handshake_bytes", "_on_read", "_shaken", "_tls", "_transport", "_wants_much")
 
     def __init__(
         self,
         tls: asyncio.BufferedProtocol,
         shaken: asyncio.Future[None],
         wants_much: Callable[[], bool],
+        on_read: Callable[[int], None],
     ) -> None:
         self._tls = tls
         self._shaken = shaken
         self._handshake_bytes = 0
         self._wants_much = wants_much
+        self._on_read = on_read
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = memoryview(self._tls.get_buffer(sizehint))
@@ -74,6 +80,7 @@ class _Sips(asyncio.BufferedProtocol):
         self._tls.buffer_updated(nbytes)
         if not self._shaken.done():
             self._handshake_bytes += nbytes
+            self._on_read(nbytes)
             if self._handshake_bytes > _HANDSHAKE_BYTES_MAX:
                 self._transport.abort()
 

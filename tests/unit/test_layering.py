@@ -179,6 +179,7 @@ PURE = frozenset(
         "sos.s3.refusals",
         "sos.s3.refused_headers",
         "sos.s3.sigv4",
+        "sos.s3.strangers",
         "sos.s3.subresources",
         "sos.s3.tagging",
         "sos.s3.target",

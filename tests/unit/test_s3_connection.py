@@ -317,7 +317,7 @@ def test_unfinished_handshakes_give_way_to_newcomers(
 
     async def scenario() -> None:
         handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=(2 if short_of == "memory" else 100) * MIB)
+        server = HttpServer(handler, tls_bytes_max=800 * KIB if short_of == "memory" else 100 * MIB)
         listener = socket.create_server(("127.0.0.1", 0))
         await server.listen(listener, tls_context(certificate, key))
         connect = partial(asyncio.open_connection, *listener.getsockname())
@@ -333,6 +333,34 @@ def test_unfinished_handshakes_give_way_to_newcomers(
         for writer in (client, *(writer for _, writer in silent)):
             writer.transport.abort()
         await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tmp_path: Path) -> None:
+    """Scenario 45: they were no more than the places of connections, and of 1,500 honest clients half were cut off."""
+    certificate, key = map(str, make_certificate(tmp_path))
+    trust = ssl.create_default_context(cafile=certificate)
+
+    async def scenario() -> None:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=16 * 128 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls_context(certificate, key))
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        crowd = [(await connect())[1] for _ in range(39)]
+        try:
+            async with asyncio.timeout(5):
+                crowd.append((await connect(ssl=trust))[1])  # so all before it are accepted
+
+                await crowd[0].start_tls(trust, server_hostname="127.0.0.1")
+
+                crowd[0].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+                assert await handler.bodies.get() == b"a"
+        finally:
+            for writer in crowd:
+                writer.transport.abort()
+            await server.close()
 
     uvloop.run(scenario())
 
