@@ -235,7 +235,7 @@ class HttpServer:
 
     def _admit(self) -> _Client | _Refusal:
         count = len(self._connections) + self._strangers.handshakes
-        if self._find_descriptor(count) and self._has_tls_place() and not self._lacks_memory(count):
+        if self._find_descriptor(count) and self._has_tls_place() and self._find_memory(count):
             loop = asyncio.get_running_loop()
             return _Client(self._handler, loop, self._strangers, self._remember, self._forget)
         self._on_refused()
@@ -251,6 +251,15 @@ class HttpServer:
             self._crowded_logged_s = now
             log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
         if not self._strangers.are_many_of(most):
+            return False
+        self._strangers.end_oldest()
+        return True
+
+    def _find_memory(self, connections: int) -> bool:
+        """Whether some is left for a newcomer, if need be that of a stranger."""
+        if not self._lacks_memory(connections):
+            return True
+        if not self._strangers.hold_much():
             return False
         self._strangers.end_oldest()
         return True
@@ -300,8 +309,11 @@ class HttpServer:
         ]
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
+        lacks_memory = self._lacks_memory(len(self._connections) + self._strangers.handshakes)
+        if lacks_memory:  # no more until the next sweep: what they free shows only within a second
+            self._strangers.end_stalled(now, most=_SWEPT_MAX)
         # TLS keeps the buffers of the largest body that came; a client whose pool lost a connection makes another one.
-        is_short = self._lacks_memory(len(self._connections)) or self._is_tls_full()
+        is_short = lacks_memory or self._is_tls_full()
         resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
         for connection in resting[:_SWEPT_MAX]:
             connection.abort()

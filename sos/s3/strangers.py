@@ -1,4 +1,4 @@
-"""Clients of the S3 port of which no request was signed or allowed: what each counts, and who gives way. Pure.
+"""Clients of the S3 port of which no request was signed or allowed: what each counts, and who gives way (docs/decisions/0115). Pure.
 
 Every client is a stranger at first. They give way to a newcomer only while they are many: were they few, each would
 push out the one before it, and none be served.
@@ -23,6 +23,7 @@ _CONNECTION_BYTES_MAX: Final = 32 * KIB  # a body comes along before its signatu
 _HANDSHAKE_BYTES: Final = 48 * KIB  # also a silent one
 _HANDSHAKE_COPIES: Final = 2  # of what it has sent
 _MANY_SHARE: Final = 4  # they are many with over one part in four
+_STALLED_S: Final = 2.0  # a client has made itself known by then
 
 
 @dataclass(slots=True, kw_only=True)
@@ -77,11 +78,25 @@ class Strangers(Generic[T]):
     def are_many_connections_of(self, places: int) -> bool:
         return len(self._connections) * _MANY_SHARE > places
 
+    def hold_much(self) -> bool:
+        """Whether they may be why memory is short: one can hold more than it counts."""
+        return self._size_bytes * _MANY_SHARE > self._bytes_max
+
     def end_oldest(self) -> None:
         self._end(next(iter(self._stays)))
 
     def end_oldest_connection(self) -> None:
         self._end(next(iter(self._connections)))
+
+    def end_stalled(self, now_s: float, *, most: int) -> None:
+        """The oldest, while they hold much; none that has only just come."""
+        for _ in range(most):
+            if not self.hold_much():
+                return
+            client, stay = next(iter(self._stays.items()))
+            if now_s - stay.since_s < _STALLED_S:
+                return
+            self._end(client)
 
     def _count(self, client: T, size_bytes: int) -> None:
         self._stays[client].size_bytes += size_bytes

@@ -365,6 +365,41 @@ def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tmp_path: Path) -> None
     uvloop.run(scenario())
 
 
+def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Scenario 44: 2,000 that stalled in a form held more than they counted, and kept every newcomer out."""
+    request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def scenario() -> None:
+        handler, is_short = Handler(), False
+        server = HttpServer(handler, is_memory_short=lambda: is_short, tls_bytes_max=512 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener)
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        clients = [await connect() for _ in range(20)]
+        for _, stranger in clients[:-1]:
+            stranger.write(b"GET /")  # so it does not rest
+        try:
+            async with asyncio.timeout(5):
+                clients[-1][1].write(request)
+                await handler.bodies.get()
+                is_short = True
+
+                clients.append(await connect())
+
+                clients[-1][1].write(request)
+                assert await handler.bodies.get() == b"a"
+                assert await clients[0][0].read() == b""
+                # Also when nobody comes.
+                monkeypatch.setattr("sos.s3.strangers._STALLED_S", 0.0)
+                assert await clients[1][0].read() == b""
+        finally:
+            for _, writer in clients:
+                writer.transport.abort()
+            await server.close()
+
+    asyncio.run(scenario())
+
+
 @pytest.mark.parametrize(("sent_bytes", "left"), [(0, 40), (100, 40), (22 * KIB, 16)])
 def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
     """Scenario 44: 6,000 with half a head each left no memory for any newcomer; but a crowd that asks little has room."""

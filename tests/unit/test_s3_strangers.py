@@ -36,3 +36,19 @@ def test_who_has_shaken_hands_is_the_youngest() -> None:
     strangers.end_oldest()
     strangers.end_oldest_connection()
     assert (cut, strangers.handshakes) == (["b", "a"], 1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "ended"), [(0, 2000, 0), (30, 1970, 30), (2000, 0, 100), (520, 0, 8)]
+)
+def test_only_those_have_stalled_that_are_old_and_many(old: int, new: int, ended: int) -> None:
+    """A burst is not cut off for memory that others hold, nor are a few slow clients."""
+    cut: list[int] = []
+    strangers = Strangers(_BYTES_MAX, cut.append)
+    for client, since_s in enumerate([0.0] * old + [9.0] * new):
+        strangers.add_connection(client, since_s)
+        strangers.note_received(client, 40 * KIB)
+
+    strangers.end_stalled(10.0, most=100)
+
+    assert cut == list(range(ended))
