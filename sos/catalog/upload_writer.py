@@ -19,6 +19,7 @@ from sos.catalog.records import State
 from sos.catalog.rules import view as writes
 from sos.catalog.rules.blob import References
 from sos.catalog.writer import RowWriter
+from sos.levels import SIXTH
 from sos.limits import FINISHED_UPLOAD_MS, PARTS_RELEASED_MAX, UPLOADS_DROPPED_MAX
 
 _PURGED_WITH_EACH: Final = 2  # more than one: old rows shrink while new ones come
@@ -31,7 +32,7 @@ class UploadWriter(RowWriter):
         super().__init__(transaction, state)
         self._release_left = 0
         self._is_releasing = self._first_key(keys.RELEASING) is not None
-        self._has_abandoned = self._first_key(keys.ABANDONED) is not None
+        self._has_abandoned = self._level >= SIXTH and self._first_key(keys.ABANDONED) is not None
 
     def _go_on_releasing(self) -> None:
         """With each entry: parts that could not be let go with the entry that released them, then abandoned uploads."""
