@@ -258,10 +258,8 @@ class Connection(asyncio.Protocol):
     # --- what the server uses -----------------------------------------------------------------
     def wants_body(self) -> bool:
         """Whether what comes next is a body that its request is reading, and does not hold back."""
-        body = self._body
-        return (
-            self._is_body_wanted and body is not None and not (body.complete or body.is_held_back)
-        )
+        is_held_back = self._body is not None and self._body.is_held_back
+        return self._is_body_wanted and self.is_reading_body and not is_held_back
 
     def on_deadline(self, now: float) -> None:
         """The deadline passed: the client is too slow at whatever it is doing."""

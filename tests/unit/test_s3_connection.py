@@ -222,23 +222,39 @@ def test_connections_that_rest_give_way_while_memory_is_short(
     asyncio.run(scenario())
 
 
-def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_path: Path) -> None:
+class Tls:
+    """A certificate, and what a client needs to trust it."""
+
+    def __init__(self, directory: Path) -> None:
+        certificate, key = map(str, make_certificate(directory))
+        self._context = tls_context(certificate, key)
+        self.trust = ssl.create_default_context(cafile=certificate)
+
+    async def serve(self, *, bytes_max: int) -> tuple[Handler, HttpServer, socket.socket]:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=bytes_max)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, self._context)
+        return handler, server, listener
+
+
+@pytest.fixture
+def tls(tmp_path: Path) -> Tls:
+    return Tls(tmp_path)
+
+
+def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tls) -> None:
     """Scenario 45: 1,500 that had cost little each began an upload in one moment, and had the gateway killed."""
-    certificate, key = map(str, make_certificate(tmp_path))
-    trust = ssl.create_default_context(cafile=certificate)
 
     async def scenario() -> None:
-        handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=2 * 128 * KIB)
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.listen(listener, tls_context(certificate, key))
+        handler, server, listener = await tls.serve(bytes_max=2 * 128 * KIB)
         clients = []
         for _ in range(2):
-            clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=trust))
+            clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust))
             clients[-1][1].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\naPUT /")
             await asyncio.wait_for(handler.bodies.get(), 10)
 
-        clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=trust))
+        clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust))
 
         assert await asyncio.wait_for(clients[-1][0].read(12), 10) == b"HTTP/1.1 503"
         assert len(server.connections()) == 2
@@ -249,18 +265,13 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tmp_pat
     uvloop.run(scenario())
 
 
-def test_newcomers_do_not_push_each_other_out_of_the_last_places(tmp_path: Path) -> None:
+def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> None:
     """Scenario 45: each was cut off by the next before it had asked, and of 300 only the last four were served."""
-    certificate, key = map(str, make_certificate(tmp_path))
-    trust = ssl.create_default_context(cafile=certificate)
     upload = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
     async def scenario() -> None:
-        handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=5 * 128 * KIB)
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.listen(listener, tls_context(certificate, key))
-        connect = partial(asyncio.open_connection, *listener.getsockname(), ssl=trust)
+        handler, server, listener = await tls.serve(bytes_max=5 * 128 * KIB)
+        connect = partial(asyncio.open_connection, *listener.getsockname(), ssl=tls.trust)
         clients = []
         async with asyncio.timeout(10):
             for _ in range(4):
@@ -281,22 +292,17 @@ def test_newcomers_do_not_push_each_other_out_of_the_last_places(tmp_path: Path)
     uvloop.run(scenario())
 
 
-def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tmp_path: Path) -> None:
+def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
     """Scenario 44: 512 sockets that said nothing kept every client out of a node with 256 MiB."""
-    certificate, key = map(str, make_certificate(tmp_path))
-    trust = ssl.create_default_context(cafile=certificate)
 
     async def scenario() -> None:
-        handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=128 * KIB)
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.listen(listener, tls_context(certificate, key))
+        handler, server, listener = await tls.serve(bytes_max=128 * KIB)
         late_reader, late = await asyncio.open_connection(*listener.getsockname())
-        _, client = await asyncio.open_connection(*listener.getsockname(), ssl=trust)
+        _, client = await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust)
         client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
         assert await asyncio.wait_for(handler.bodies.get(), 5) == b"a"
 
-        await late.start_tls(trust, server_hostname="127.0.0.1")
+        await late.start_tls(tls.trust, server_hostname="127.0.0.1")
         assert await asyncio.wait_for(late_reader.read(12), 5) == b"HTTP/1.1 503"
         for writer in (late, client):
             writer.transport.abort()
@@ -307,24 +313,21 @@ def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tmp_path: Path) ->
 
 @pytest.mark.parametrize("short_of", ["descriptors", "memory"])
 def test_unfinished_handshakes_give_way_to_newcomers(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, short_of: str
+    tls: Tls, monkeypatch: pytest.MonkeyPatch, short_of: str
 ) -> None:
     """Scenario 44: sockets that said nothing took all of either, and came back as soon as their 10 s were over."""
-    certificate, key = map(str, make_certificate(tmp_path))
-    trust = ssl.create_default_context(cafile=certificate)
     if short_of == "descriptors":
         monkeypatch.setattr("sos.s3.server._CLIENTS_MAX", 16)
 
     async def scenario() -> None:
-        handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=800 * KIB if short_of == "memory" else 100 * MIB)
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.listen(listener, tls_context(certificate, key))
+        handler, server, listener = await tls.serve(
+            bytes_max=800 * KIB if short_of == "memory" else 100 * MIB
+        )
         connect = partial(asyncio.open_connection, *listener.getsockname())
         async with asyncio.timeout(5):
             silent = [await connect() for _ in range(16)]
 
-            _, client = await connect(ssl=trust)
+            _, client = await connect(ssl=tls.trust)
 
             client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
             assert await handler.bodies.get() == b"a"
@@ -337,23 +340,18 @@ def test_unfinished_handshakes_give_way_to_newcomers(
     uvloop.run(scenario())
 
 
-def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tmp_path: Path) -> None:
+def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
     """Scenario 45: they were no more than the places of connections, and of 1,500 honest clients half were cut off."""
-    certificate, key = map(str, make_certificate(tmp_path))
-    trust = ssl.create_default_context(cafile=certificate)
 
     async def scenario() -> None:
-        handler = Handler()
-        server = HttpServer(handler, tls_bytes_max=16 * 128 * KIB)
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.listen(listener, tls_context(certificate, key))
+        handler, server, listener = await tls.serve(bytes_max=16 * 128 * KIB)
         connect = partial(asyncio.open_connection, *listener.getsockname())
         crowd = [(await connect())[1] for _ in range(39)]
         try:
             async with asyncio.timeout(5):
-                crowd.append((await connect(ssl=trust))[1])  # so all before it are accepted
+                crowd.append((await connect(ssl=tls.trust))[1])  # so all before it are accepted
 
-                await crowd[0].start_tls(trust, server_hostname="127.0.0.1")
+                await crowd[0].start_tls(tls.trust, server_hostname="127.0.0.1")
 
                 crowd[0].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
                 assert await handler.bodies.get() == b"a"
