@@ -6,8 +6,9 @@ Nothing is synced. After a power loss the bytes may be others: whoever goes on c
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
-from sos.blob.layout import BEGUN, blob_id_of_name, blob_path
+from sos.blob.layout import BEGUN, TEMPORARY, blob_id_of_name, blob_path
 from sos.catalog.model import BlobId
 from sos.disk import Disk
 from sos.errors import Corruption
@@ -47,6 +48,18 @@ class BegunCopies:
     def has(self, blob_id: BlobId) -> bool:
         """Whether anything is kept of ``blob_id``."""
         return self._disk.exists(self._path(blob_id.hex()))
+
+    def has_all(self, blob_id: BlobId, size_bytes: int) -> bool:
+        """Whether a file without its name is as long as the blob: kept here, or taken by a process. Raises: OSError."""
+        if self._size(self._path(blob_id.hex())) >= size_bytes:
+            return True
+        root, ending = f"{self._directory}/{TEMPORARY}", copy_name("", blob_id)
+        for token in self._disk.listing(root):
+            with suppress(FileNotFoundError, NotADirectoryError):  # a lock, or its process ended
+                names = [n for n in self._disk.listing(f"{root}/{token}") if n.endswith(ending)]
+                if any(self._size(f"{root}/{token}/{name}") >= size_bytes for name in names):
+                    return True
+        return False
 
     def take(self, blob_id: BlobId, path: str) -> bool:
         """Give what is kept of ``blob_id`` the name ``path``; one of several that ask gets it."""

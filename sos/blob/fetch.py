@@ -46,6 +46,10 @@ def least_busy(
     return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
 
 
+def _unchecked(blob_id: BlobId) -> Unavailable:
+    return Unavailable(f"blob {blob_id.hex()}: its only copy is not checked yet")
+
+
 @asynccontextmanager
 async def _short_turn(turns: asyncio.Semaphore) -> AsyncIterator[None]:
     """A turn that ends by itself: else, before a holder that stalls, each would have its time-out after the other."""
@@ -138,8 +142,8 @@ class BlobReader:
     ) -> BlobStream:
         """The bytes ``[start, stop)`` of a blob as the catalog describes it; the first block is verified when this returns.
 
-        Raises: Unavailable (no good copy found, and a listed holder could not be asked), Corruption (every listed holder said
-        "not here" or "damaged").
+        Raises: Unavailable (no good copy found, and a listed holder could not be asked, or a copy here lacks only its name),
+        Corruption (every listed holder said "not here" or "damaged").
         """
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
@@ -165,9 +169,16 @@ class BlobReader:
     async def _check_bad_copies(self, wanted: _Wanted, start: int, stop: int) -> None:
         """Whether they have all of the range together: else nobody gets a part of it. Raises: as ``open``."""
         wanted.also_bad = True
-        async with aclosing(self._cut(wanted, start, stop)) as blocks:
-            async for _ in blocks:
-                pass
+        # Asked first: a copy that gets its name meanwhile is read below.
+        is_coming = await self._files.lacks_only_name(wanted.blob_id, wanted.size_bytes)
+        try:
+            async with aclosing(self._cut(wanted, start, stop)) as blocks:
+                async for _ in blocks:
+                    pass
+        except Corruption as error:
+            if is_coming:
+                raise _unchecked(wanted.blob_id) from error
+            raise
 
     def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> Pinning:
         """Keep blobs at their holders until it is stopped, for a reader that takes long."""

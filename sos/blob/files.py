@@ -33,7 +33,7 @@ from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.disk import Disk, Lock, SystemDisk, is_no_space
 from sos.disk_sizes import free_bytes
-from sos.errors import Corruption, DiskFull, FatalStop, StartRefused
+from sos.errors import Corruption, DiskFull, FatalStop, StartRefused, shortage_of
 from sos.failpoints import hit
 from sos.limits import BLOB_RESERVE_BYTES
 from sos.siblings import Siblings
@@ -199,6 +199,18 @@ class BlobFiles:
         return await self._threads.submit(
             lambda: [b for b in self._absent(blob_ids) if not self._begun.has(b)]
         )
+
+    async def lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
+        """Whether all bytes of a copy seem to have come, which a resync has yet to check. Raises: Unavailable."""
+        return await self._threads.submit(self._lacks_only_name, blob_id, size_bytes)
+
+    def _lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
+        try:
+            return self._begun.has_all(blob_id, size_bytes)
+        except OSError as error:
+            if shortage := shortage_of(error):
+                raise shortage from error
+            return False  # nobody relies on these files
 
     async def without_trace(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """As ``not_begun``, and no bad copy either. The quarantine last: a file may move there meanwhile."""

@@ -1269,6 +1269,34 @@ def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -
     run(tmp_path, 2, test)
 
 
+@pytest.mark.parametrize("is_taken", [False, True], ids=["put aside", "being checked"])
+def test_a_copy_that_lacks_only_its_name_is_no_damage(tmp_path: Path, is_taken: bool) -> None:
+    """P7: after `sos recover` it may be the only one. A GET was told 500 until the resync came to it."""
+
+    async def test(made: list[Node]) -> None:
+        source, target = made
+        data = body(SIZE)
+        written = await source.write(blob(1), data, [source], quorum=1)
+        begun = target.path / BEGUN / blob(1).hex()
+        begun.write_bytes(data[:-1])
+        with pytest.raises(Corruption):
+            await target.read(written, [])
+        begun.write_bytes(data)
+
+        async with target.files.create(blob(1), is_copy=True) as sink:
+            if is_taken:
+                await sink.go_on(SIZE, at_once)
+            with pytest.raises(Unavailable):
+                await target.read(written, [])
+            if not is_taken:
+                await sink.go_on(SIZE, at_once)
+            await sink.commit()
+
+        assert await target.read(written, []) == data
+
+    run(tmp_path, 2, test)
+
+
 def test_a_begun_copy_that_nobody_asks_for_goes(tmp_path: Path) -> None:
     async def test(made: list[Node]) -> None:
         begun = made[0].path / BEGUN / blob(1).hex()
