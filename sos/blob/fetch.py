@@ -180,6 +180,15 @@ class BlobReader:
                 raise _unchecked(wanted.blob_id) from error
             raise
 
+    async def is_here(self, *, blob_id: BlobId, size_bytes: int, crc64: bytes) -> bool:
+        """Whether this disk has a sound copy, counted or not; reads all of it. Raises: Unavailable: not known yet."""
+        is_coming = await self._files.lacks_only_name(blob_id, size_bytes)
+        if await self._has_sound(_Wanted(blob_id, size_bytes, crc64, ()), at_once, lambda _: None):
+            return True
+        if is_coming:
+            raise _unchecked(blob_id)
+        return False
+
     def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> Pinning:
         """Keep blobs at their holders until it is stopped, for a reader that takes long."""
         return Pinning(self._files, self._peers, self_id=self._self_id, copies=copies)

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from sos.catalog.answers import Result, UploadPage
     from sos.catalog.model import (
         AccessKeyId,
+        BlobRecord,
         Body,
         BucketRecord,
         Expiry,
@@ -218,21 +219,24 @@ class UploadService:
             if start:
                 await asyncio.sleep(0)
             numbers = [part.number for part in request.parts[start : start + _PARTS]]
-            query = partial(self._lost_of, upload=request.upload, numbers=numbers)
-            if self._access.peek(query) is not None:
-                lost = await self._access.read(query)
-                if lost is not None:
-                    return lost
+            query = partial(self._unheld_of, upload=request.upload, numbers=numbers)
+            if self._access.peek(query):
+                for number, blob in (await self._access.read(query)).items():
+                    if await self._objects.is_lost(blob):
+                        return number
         return None
 
-    def _lost_of(self, view: View, *, upload: UploadId, numbers: Sequence[int]) -> int | None:
+    def _unheld_of(
+        self, view: View, *, upload: UploadId, numbers: Sequence[int]
+    ) -> dict[int, BlobRecord]:
         if view.upload(upload) is None:
-            return None  # apply says why, or again what it said before
+            return {}  # apply says why, or again what it said before
+        found = {}
         for number in numbers:
             part = view.part(upload, number)
-            if part is not None and not part.inline and self._objects.is_lost(view, part.blob):
-                return number
-        return None
+            if part and not part.inline and (blob := self._objects.unheld(view, part.blob)):
+                found[number] = blob
+        return found
 
     async def abort(self, target: Target, upload: UploadId) -> Result:
         """Let go of the upload and its parts."""

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from sos.blob.fetch import BlobReader
     from sos.catalog.answers import Result
     from sos.catalog.commands import DeleteEntry
-    from sos.catalog.model import AccessKeyId, Body, Checksum, ObjectRecord
+    from sos.catalog.model import AccessKeyId, BlobRecord, Body, Checksum, ObjectRecord
     from sos.catalog.views import View
     from sos.clock import Clock
     from sos.service.access import CatalogAccess
@@ -270,14 +270,15 @@ class ObjectService(ObjectReader):
     async def _check_source(self, source: Target) -> None:
         """A copy shares bytes unread, and its client may delete the source after it. Raises: Corruption."""
 
-        def is_lost(view: View) -> bool:
+        def unheld(view: View) -> BlobRecord | None:
             bucket = self._access.lookups.bucket(view, source.bucket)
             record = None if bucket is None else find_record(view, bucket, source)
             if record is None or isinstance(record, Rejection) or record.inline:
-                return False  # apply says why not, or has the bytes
-            return self.is_lost(view, record.blob)
+                return None  # apply says why not, or has the bytes
+            return self.unheld(view, record.blob)
 
-        if self._access.peek(is_lost) and await self._access.read(is_lost):
+        blob = self._access.peek(unheld) and await self._access.read(unheld)
+        if blob is not None and await self.is_lost(blob):
             raise Corruption("no member has the source's bytes")
 
     async def _copy_bytes(self, request: CopyRequest, found: Found) -> Result:

@@ -28,7 +28,14 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable
 
     from sos.blob.fetch import BlobReader, BlobStream
-    from sos.catalog.model import BlobId, BucketRecord, ObjectRecord, PartRecord, UploadId
+    from sos.catalog.model import (
+        BlobId,
+        BlobRecord,
+        BucketRecord,
+        ObjectRecord,
+        PartRecord,
+        UploadId,
+    )
     from sos.catalog.views import View
     from sos.service.access import CatalogAccess
     from sos.service.members import MemberAddresses
@@ -141,10 +148,16 @@ class ObjectReader:
         holders = self._members.of(frozenset(blob.holders))
         return Found(record=record, data=None, crc64=blob.crc64, holders=holders)
 
-    def is_lost(self, view: View, blob: BlobId | None) -> bool:
-        """Whether no member has a good copy, as far as the catalog knows. For a blob in files, or None."""
+    def unheld(self, view: View, blob: BlobId | None) -> BlobRecord | None:
+        """Its row, if no member has a good copy as far as the catalog knows. For a blob in files, or None."""
         record = None if blob is None else view.blob_file(blob)
-        return record is not None and not self._members.has_any(record.holders)
+        return None if record is None or self._members.has_any(record.holders) else record
+
+    async def is_lost(self, unheld: BlobRecord) -> bool:
+        """After `sos recover` the only copy may lie here, and not be reported yet. Raises: Unavailable."""
+        return not await self._reader.is_here(
+            blob_id=unheld.blob, size_bytes=unheld.size_bytes, crc64=unheld.crc64
+        )
 
     async def open(self, found: Found, start: int, stop: int) -> BlobStream | PartsStream:
         """The bytes ``[start, stop)`` of what is not in ``found``; the first block is verified when this returns.

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from typing import Any, Final
 
 import pytest
 
+from sos.blob.layout import blob_path
 from sos.catalog.answers import PartFault, PartRefused, Result
 from sos.catalog.commands import ListedPart
 from sos.catalog.model import (
@@ -140,6 +142,31 @@ def test_what_nobody_has_is_neither_copied_nor_completed() -> None:
             assert isinstance(ask(_copy), Stored)
     finally:
         cluster.close()
+
+
+@pytest.mark.parametrize("is_sound", [True, False])
+def test_a_copy_that_nobody_counts_yet_is_not_lost(run: Run, is_sound: bool) -> None:
+    """P7: after `sos recover`, all that a new member had not reported. A GET was answered, and a copy got 500."""
+    cluster, machine = run.cluster, run.machine
+    assert isinstance(run.ask(_put), Stored)
+    upload_id = run.ask(_begin)
+    run.until(cluster.is_whole)
+    assert machine.store is not None
+    with machine.store.view() as view:
+        paths = [blob_path(machine.blobs, record.blob) for record in view.blobs()]
+    contents = {path: machine.disk.content(path) for path in paths}
+    _lose_all(cluster)
+    run.until(lambda: _has_no_holders(cluster))
+    cluster.world.run_for(10.0)  # every resync has given up
+    for path, content in contents.items():
+        with closing(machine.disk.create(path)) as file:
+            file.pwrite(content if is_sound else b"rot" + content[3:], 0)
+    run.asked = machine
+
+    copied, completed = run.ask(_copy), run.ask(partial(_complete, upload=upload_id))
+
+    assert isinstance(copied, Stored if is_sound else Corruption)
+    assert isinstance(completed, Stored if is_sound else PartRefused)
 
 
 @pytest.mark.parametrize("into", ["object", "part"])
