@@ -88,6 +88,7 @@ class Scrub:
         """
         self._scan_catalog = scan_catalog
         self._access = access
+        self._members = members
         self._files = files
         self._checker = checker
         self._on_lost = on_lost
@@ -237,6 +238,7 @@ class Scrub:
             mine = [_expected(record) for record in page if self._self_id in record.holders]
             if pace is None:
                 await self._read_fast(mine, position)
+                await self._seek_unheld(page)
             else:
                 await self._read_paced(mine, position, pace)
             position.is_in_catalog = len(page) < _PAGE
@@ -323,6 +325,17 @@ class Scrub:
         except ExceptionGroup as errors:  # not ``except*``: Python 3.11.2 wraps what that raises
             raise first_error(errors) from errors
 
+    async def _seek_unheld(self, page: Sequence[BlobRecord]) -> None:
+        """A new member owes older blobs only once it was compared, and may have copies of them that it has not reported."""
+        unheld = [
+            record.blob
+            for record in page
+            if record.blob not in self._damaged and not self._members.has_any(record.holders)
+        ]
+        await self._try_to_get(unheld)
+        for blob in unheld:
+            self._damaged.note(blob, self._access.peek(lambda view, b=blob: view.blob_file(b)))  # type: ignore[misc]
+
     async def _in_slices(self, expected: Expected, pace: Pace | None) -> Checked:
         """A large replica: nothing may hold a disk for seconds."""
         if pace is not None:
@@ -386,7 +399,8 @@ class Scrub:
 
         Each blob counts as progress once when it has a good copy somewhere, and once when it has one here: so this ends.
         """
-        await self._try_damaged()
+        # The leader has each tried ever more seldom: a person may have put a file back since.
+        await self._try_to_get(self._damaged.blobs)
         hoped_at = self._clock.monotonic()  # when some find had a good copy last
         end = hoped_at + self._repair_s_max
         mended: set[BlobId] = set()
@@ -411,9 +425,9 @@ class Scrub:
                 hoped_at = now
             await asyncio.sleep(_SETTLE_S)
 
-    async def _try_damaged(self) -> None:
-        """The leader has each tried ever more seldom: a person may have put a file back since."""
-        blobs, loop, begun_bytes = self._damaged.blobs, asyncio.get_running_loop(), 0
+    async def _try_to_get(self, blobs: Sequence[BlobId]) -> None:
+        """As a resync does; then the catalog shows what became of them."""
+        loop, begun_bytes = asyncio.get_running_loop(), 0
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(self._repair_s_max) as patience:
                 for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):

@@ -344,6 +344,24 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
     assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for repairs: 1"
 
 
+def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None:
+    """P7: right after `sos recover` of a new member, `sos scrub --now` ended with 0 while every object was lost."""
+    gone = (NodeId("n3@0000000000000003"),)
+
+    async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+        if blob(2) in blobs:
+            await bed.store(2, KIB)  # it lay here, and was not reported
+        yield Outcomes([Pulled(name, is_here=name == blob(2)) for name in blobs])
+
+    async def test() -> dict[str, Any]:
+        for number, holders in enumerate((gone, gone, (N2,)), 1):
+            await bed.store(number, KIB, holders)
+        bed.path(1).unlink()
+        return await bed.make(pull=pull, repair_s_max=1.0).run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
+
+
 def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
     """It was read and is owed now: `sos scrub --now` came to 124 %, with no time to go long before its end."""
     told: list[str] = []
