@@ -149,8 +149,8 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
         )
     if plan.blobs_left_out:
         losses.append(
-            f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts, of which this directory knows no copy on a survivor: "
-            "keep the disks of those that are left out"
+            f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts up to entry {last}, and so of all copies of them: this "
+            "directory knows no survivor that has them. Keep the disks of those that are left out"
         )
     if plan.may_lose or survey.lacks_after is not None:
         losses.append(

@@ -11,7 +11,7 @@ Rules (protocols.md 3.7, which leaves them open):
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Iterator, Sequence, Set
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -23,6 +23,7 @@ from sos.catalog.environment import LmdbError
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore
 from sos.clock import Clock
+from sos.core.left_out import count_left_out
 from sos.core.members import to_raft_list
 from sos.core.only_member import OnlyMember
 from sos.core.returning import without_advice
@@ -136,10 +137,11 @@ def recover(
             raise StartRefused(left_behind_words(path))
         if made.lost and not is_sure:
             count = None
-            if survey.salvage is None or survey.salvage.use not in (Use.LOG, Use.MENDED):
+            use = Use.ALL if survey.salvage is None else survey.salvage.use
+            if use not in (Use.LOG, Use.MENDED):
                 # The probe does not read every row of a large catalog; a rotten one must not bar the last way out.
                 with suppress(Corruption, LmdbError):
-                    count = _blobs_left_out(directory, made.survivors.nodes)
+                    count = _blobs_left_out(disk, directory, use, made.survivors.nodes)
             made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
             _carry_out(disk, path, directory, survey, made, clock)
@@ -402,18 +404,14 @@ def _catalog_state(
         return store.applied()[0], to_raft_list(listed.members, epoch=listed.epoch), removed
 
 
-def _blobs_left_out(directory: DataDirectory, kept: Set[str]) -> int:
-    """How many blobs only others than ``kept`` hold: a member votes before it has them (docs/decisions/0040)."""
-    count, after = 0, b""
+def _blobs_left_out(disk: Disk, directory: DataDirectory, use: Use, kept: Set[str]) -> int:
+    """By the catalog, and by the entries that it has not applied: the next start does."""
     with closing(_open_catalog(directory)) as store, store.view() as view:
-        for node in kept:
-            copies = view.member_copies(NodeId(node))
-            if copies is not None and copies.since_index <= 1 and not copies.blobs_owed:
-                return 0  # of a founder the owed list is complete
-        while page := view.blobs(after):
-            count += sum(bool(one.holders) and kept.isdisjoint(one.holders) for one in page)
-            after = page[-1].blob
-    return count
+        if use is Use.CATALOG:
+            return count_left_out(view, (), kept)
+        with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
+            unapplied = (payload for _, payload in _payloads(journal, view.applied_index + 1))
+            return count_left_out(view, unapplied, kept)
 
 
 def _open_catalog(directory: DataDirectory) -> CatalogStore:
@@ -429,10 +427,15 @@ def _open_catalog(directory: DataDirectory) -> CatalogStore:
 
 def _scan(journal: FileJournal, lists: ListHistory, first: int) -> None:
     """Find the lists in the entries that the catalog has not applied."""
+    for index, payload in _payloads(journal, first):
+        if payload[:1] == MEMBERS_BYTE:
+            lists.append(index, decode_members(payload))
+
+
+def _payloads(journal: FileJournal, first: int) -> Iterator[tuple[int, bytes]]:
+    """Of the entries from ``first`` on that have one, with their indexes."""
     first = max(first, journal.first_index)
     while first <= journal.last_index:
         entries = journal.read_entries(first, _SCAN_ENTRIES, _SCAN_BYTES)
-        for command, index, _ in entries:
-            if command[:2] == COMMAND + MEMBERS_BYTE:
-                lists.append(index, decode_members(command[1:]))
+        yield from ((index, command[1:]) for command, index, _ in entries if command[:1] == COMMAND)
         first = entries[-1][1] + 1

@@ -20,7 +20,7 @@ import pytest
 from sos.blob.layout import blob_path, prepare_directories
 from sos.catalog import keys
 from sos.catalog.codec import encode_formation
-from sos.catalog.commands import ReportHolders
+from sos.catalog.commands import Command, ReportHolders
 from sos.catalog.model import FormationRecord, NodeId
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
@@ -28,14 +28,14 @@ from sos.cli.recover import _picture, next_steps
 from sos.cli.rejoin import rejoin
 from sos.clock import ManualClock, SystemIds
 from sos.core.recovery import Survey, listed_members, recover
-from sos.core.salvage import Use
+from sos.core.salvage import Use, journal_of
 from sos.core.snapshots import encode_point
 from sos.disk import SystemDisk
 from sos.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.limits import MIB
 from sos.raft import quarantine
 from sos.raft.api import EntryKind, LogEntry
-from sos.raft.engine import NO_OP
+from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.epochs import count_of
 from sos.raft.identity import MARK_NAME, PARTS, DataDirectory, lock_directory, read_identity
 from sos.raft.journal import open_journal
@@ -454,6 +454,35 @@ def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
 
     assert not plan.may_lose
     assert "MAY BE LOST: the bytes of 1 objects" in _picture(survey, plan)[-1]
+
+
+@pytest.mark.parametrize("is_listed", [True, False], ids=["founder", "learner"])
+def test_blobs_of_entries_that_are_not_applied_yet_are_told(
+    tmp_path: Path, is_listed: bool
+) -> None:
+    """P1: the log goes on after the catalog, and nobody sends new blobs to a learner. They were not counted."""
+    _, second, third = (
+        one.node for one in _member(tmp_path, last=APPLIED, is_listed=is_listed).members
+    )
+    found = read_identity(SystemDisk(), str(tmp_path))
+    assert found is not None
+    own = found.identity.node
+    commands: list[Command] = [
+        *(put(str(n), blob_body(n, (second, third))) for n in (1, 2, 3)),
+        *(put(str(n), blob_body(n, (own, second))) for n in (4, 5)),
+        ReportHolders(node=own, sequence=1, gained=(blob_id(1),), lost=(blob_id(4),)),
+        ReportHolders(node=third, sequence=1, gained=(blob_id(4),), lost=(blob_id(5),)),
+    ]
+    directory = DataDirectory(SystemDisk(), str(tmp_path), found.identity)
+    with closing(journal_of(SystemDisk(), directory)) as journal:
+        for entry in map(Log(index=APPLIED, requests=APPLIED).entry, commands):
+            journal.add(COMMAND + entry.payload, entry.index, entry.term)
+        journal.sync()
+
+    only = ["n1=10.0.0.1:7000"]
+    survey, plan = recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=False)
+
+    assert any("the bytes of 3 objects" in line for line in _picture(survey, plan))
 
 
 @pytest.mark.parametrize("is_as_installed", [False, True])
