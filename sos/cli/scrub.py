@@ -178,7 +178,8 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
         problems.append(
             f"{count} blobs are damaged on all members; a node that was removed, or left out by `sos recover`, may still "
             "have them: `sos rejoin DIR` there, start it, `sos member add`. Wait while `sos scrub` shows their number falling. "
-            "Else, unless a GET still answers, write these objects again, or delete them: "
+            "Else, unless a GET still answers, write these objects again, or delete them (of many, only "
+            "`scrub.object.damaged` in a node's log names all): "
             + (", ".join(objects) or "not known yet")
         )
     return problems
