@@ -93,6 +93,7 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
     """Until every node ended its pass, or is silent for too long; the last row of each.
 
     Also of one that is no member by then: so it goes, for a while, with one whose catalog the pass found damaged.
+    Its next incarnation has a row of its own: that may have read before it held anything.
     Not of one that a person took out; an older release does not tell those.
     """
     started = heard = time.monotonic()
@@ -114,7 +115,7 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
                     fail(
                         f"the node at {admin} has not come back to its cluster: see `sos status`; {_OTHERS_GO_ON}"
                     )
-            last |= {row["name"]: row for row in rows}
+            last |= {row.get("node", row["name"]): row for row in rows}
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:
                 taken_out = told.get("taken_out", ())
@@ -182,7 +183,7 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
             "`scrub.object.damaged` in a node's log names all): "
             + (", ".join(objects) or "not known yet")
         )
-    return problems
+    return list(dict.fromkeys(problems))  # two incarnations may have the same
 
 
 def _unreadable(row: dict[str, Any]) -> str:

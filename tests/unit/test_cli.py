@@ -399,6 +399,24 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     assert problem.startswith("n2: not scrubbed")
 
 
+def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It heard the request while it held nothing, and the command ended with 0."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
+    admin = _Admin(
+        "n1", [{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}]
+    )
+    try:
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+    finally:
+        admin.close()
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
+
+
 def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
