@@ -141,11 +141,11 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     if member is None:
         if any(one.name == name and one.asks for one in situation.newcomers.values()):
             return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
-        if _was_removed(name, situation):
-            return _done(f"{name} is no member{_two_left(situation)}")
         # A list without it may be in force before its removal is in the catalog.
         if not situation.may_change:
             return _working(_BEING_APPLIED)
+        if _was_removed(name, situation):
+            return _done(f"{name} is no member{_two_left(situation)}")
         return _refused(_unknown(name, situation))
     rest = situation.members.without(member.node)
     if not rest.members:

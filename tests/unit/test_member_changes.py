@@ -371,6 +371,14 @@ def test_a_member_is_added_although_another_one_is_away_for_good() -> None:
     assert judge(_add("n3"), behind).answer.state is ChangeState.WORKING
 
 
+@pytest.mark.parametrize("was_leaving", [False, True])
+def test_an_earlier_removal_of_the_name_does_not_end_this_one(was_leaving: bool) -> None:
+    """It was "done" before its entry was committed, and of one that had once healed: "it comes back by itself"."""
+    earlier = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=was_leaving),)
+    between = _situation("n1", "n2", removals=earlier, may_change=False)
+    assert judge(_remove("n3"), between).answer.state is ChangeState.WORKING
+
+
 def test_who_was_just_removed_is_not_unknown() -> None:
     """The new list is in force a moment before it is applied: whoever asks then is not told of a mistake."""
     changes = Changes(clock=_Clock())
