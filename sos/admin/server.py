@@ -115,7 +115,7 @@ class AdminHandler(Protocol):
         Raises: ValueError with one line on what is wrong.
         """
 
-    def start_scrub(self) -> str | None:
+    def start_scrub(self, request: str | None) -> str | None:
         """Have all replicas read now; the id of the request, None until the node belongs to a cluster."""
 
 
@@ -195,7 +195,7 @@ class AdminServer:
     async def _carry_out(self, request: Request, document: dict[str, Any]) -> Response:
         """Raises: ValueError with one line on what is wrong."""
         if request.path == "/scrub":
-            return self._start_scrub()
+            return self._start_scrub(_scrub_request(document))
         if (request.method, request.path) == ("GET", "/damaged"):
             rows = self._handler.scrub_states()
             return _json(200, {row["name"]: row.get(_OBJECTS, []) for row in rows})
@@ -206,8 +206,8 @@ class AdminServer:
             raise _NoCluster
         return _json(200, answer)
 
-    def _start_scrub(self) -> Response:
-        started = self._handler.start_scrub()
+    def _start_scrub(self, request: str | None) -> Response:
+        started = self._handler.start_scrub(request)
         if started is None:
             raise Unavailable("the cluster is not formed yet")
         return _json(200, {"request": started})
@@ -248,6 +248,7 @@ class AdminServer:
 _ID_BYTES_MAX: Final = 256  # within what the catalog can search for
 _NAME_CHARS_MAX: Final = 64
 _ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
+_SCRUB_REQUEST: Final = re.compile(r"[0-9a-f]{1,64}")
 _LIMITS_MAX: Final = 100
 _LIMIT_CHARS_MAX: Final = 1024
 
@@ -283,6 +284,14 @@ def _access_key(document: dict[str, Any]) -> str:
     if not isinstance(access_key, str):
         raise ValueError("access_key is missing")
     return access_key
+
+
+def _scrub_request(document: dict[str, Any]) -> str | None:
+    """Raises: ValueError with one line on what is wrong."""
+    request = document.get("request")
+    if request is None or (isinstance(request, str) and _SCRUB_REQUEST.fullmatch(request)):
+        return request
+    raise ValueError("request is the id of an earlier one")
 
 
 def _after(document: dict[str, Any]) -> str:

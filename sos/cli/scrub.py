@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -11,7 +12,13 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from sos.admin.client import AdminRefused, AdminUnreachable, ask_document, for_terminal
+from sos.admin.client import (
+    ANSWER_S_MAX,
+    AdminRefused,
+    AdminUnreachable,
+    ask_document,
+    for_terminal,
+)
 from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
@@ -19,7 +26,9 @@ from sos.config import Address
 
 _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second
+_AWAY_S_MAX: Final = 20.0  # the asked node answers again within this if it only restarts
 _QUIET_S: Final = 5.0
+_BEGIN_S: Final = 5.0  # who is heard, and does not know the request by then, has missed it
 _MIB: Final = 1024 * 1024
 _OTHERS_GO_ON: Final = "the passes of the other nodes go on: `sos scrub --admin HOST:PORT` of one of them shows how they end"
 _NOT_NAMED: Final = (
@@ -55,8 +64,9 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
                 if row.get("last_unreadable"):
                     console.print(_unreadable(row), soft_wrap=True, markup=False)
         return
-    begun = ask_document(admin, "POST", "/scrub", body={}, root_secret_key=root_secret(data))
-    rows = _follow(console, admin, begun["request"])
+    secret = root_secret(data)
+    begun = ask_document(admin, "POST", "/scrub", body={}, root_secret_key=secret)
+    rows = _follow(console, admin, begun["request"], secret)
     _name_objects(rows, admin, data)
     problems = _problems(rows, begun["request"])
     if as_json:
@@ -69,8 +79,8 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _ask(admin: Address) -> dict[str, Any]:
-    return ask_document(admin, "GET", "/scrub", has="nodes")
+def _ask(admin: Address, timeout_s: float = ANSWER_S_MAX) -> dict[str, Any]:
+    return ask_document(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s)
 
 
 def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) -> None:
@@ -89,7 +99,7 @@ def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) 
         row["damaged_objects"] = objects.get(row["name"], [])
 
 
-def _follow(console: Console, admin: Address, request: str) -> list[dict[str, Any]]:
+def _follow(console: Console, admin: Address, request: str, secret: str) -> list[dict[str, Any]]:
     """Until every node ended its pass, or is silent for too long; the last row of each.
 
     Also of one that is no member by then: so it goes, for a while, with one whose catalog the pass found damaged.
@@ -98,30 +108,59 @@ def _follow(console: Console, admin: Address, request: str) -> list[dict[str, An
     """
     started = heard = time.monotonic()
     last: dict[str, dict[str, Any]] = {}
+    reminded: set[str] = set()  # each once: the scrub may be what ends it
     with LiveLine(console) as line:
         while True:
             try:
-                told = _ask(admin)
+                told = _ask(admin, _QUIET_S)
+                away = f"the node at {admin} has not come back to its cluster"
             except AdminUnreachable as error:
-                if time.monotonic() - heard > _SILENT_S_MAX:
-                    fail(f"{error}; {_OTHERS_GO_ON}")
-                told = {"nodes": []}
-            rows = told["nodes"]
+                told, away = {"nodes": []}, str(error)
+            rows, now = told["nodes"], time.monotonic()
             if rows:
-                heard = time.monotonic()
+                heard = now
             else:  # it starts again, and has to hear of the others anew
+                started = now
+                if now - heard > _AWAY_S_MAX:
+                    fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")
+            last |= {_who(row): row for row in rows}
+            missed = [
+                row for row in rows if _has_missed(row, request) and _who(row) not in reminded
+            ]
+            if missed and now - started > _BEGIN_S:
+                reminded |= set(map(_who, missed))
+                _remind(console, missed, admin, request, secret)
                 started = time.monotonic()
-                if started - heard > _SILENT_S_MAX:
-                    fail(
-                        f"the node at {admin} has not come back to its cluster: see `sos status`; {_OTHERS_GO_ON}"
-                    )
-            last |= {row.get("node", row["name"]): row for row in rows}
+                continue
             waiting = [row for row in rows if not _is_settled(row, request, started)]
             if rows and not waiting:
                 taken_out = told.get("taken_out", ())
-                return [row for row in last.values() if row.get("node") not in taken_out]
-            line.show("; ".join(_at(row) for row in waiting) or "asking")
+                return [row for row in last.values() if _who(row) not in taken_out]
+            line.show("; ".join(map(_at, waiting)) or f"{away}; asking again")
             time.sleep(_ASK_S)
+
+
+def _who(row: dict[str, Any]) -> str:
+    return str(row.get("node", row["name"]))
+
+
+def _has_missed(row: dict[str, Any], request: str) -> bool:
+    return not _is_quiet(row) and not _knows(row, request)
+
+
+def _is_quiet(row: dict[str, Any]) -> bool:
+    return row["age_s"] is None or bool(row["age_s"] > _QUIET_S)
+
+
+def _remind(
+    console: Console, rows: list[dict[str, Any]], admin: Address, request: str, secret: str
+) -> None:
+    """Pass the request on again; who knows it does not read again."""
+    for row in rows:
+        text = f"{row['name']} does not know of this scrub, as after a restart: it is asked to read from the beginning"
+        console.print(for_terminal(text), soft_wrap=True, markup=False)
+    with suppress(AdminRefused, AdminUnreachable):  # then they end as not scrubbed
+        ask_document(admin, "POST", "/scrub", body={"request": request}, root_secret_key=secret)
 
 
 def _knows(row: dict[str, Any], request: str) -> bool:
@@ -141,7 +180,7 @@ def _is_settled(row: dict[str, Any], request: str, started: float) -> bool:
 
 def _at(row: dict[str, Any]) -> str:
     done, total = row.get("bytes_done", 0), row.get("bytes_total", 0)
-    if row["age_s"] is None or row["age_s"] > _QUIET_S:
+    if _is_quiet(row):
         return f"{row['name']} does not answer"
     if row.get("running") != "now":
         return f"{row['name']} begins"

@@ -487,6 +487,6 @@ class CoreProcess:
         """Whom a person removed; nobody before the cluster is formed."""
         return [] if self._member is None else self._member.taken_out()
 
-    def start_scrub(self) -> str | None:
+    def start_scrub(self, request: str | None) -> str | None:
         """Have every node that is connected read all its replicas; the request's id."""
-        return None if self._member is None else self._member.scrubs.start_now()
+        return None if self._member is None else self._member.scrubs.start_now(request)

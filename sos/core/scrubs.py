@@ -96,14 +96,16 @@ class Scrubs:
             self._values = values
 
     # --- passes on request ------------------------------------------------------------------------
-    def start_now(self) -> str:
+    def start_now(self, request: str | None = None) -> str:
         """Have every connected node read all its replicas now: the request's id.
 
         While a pass that was asked for runs here, it is that one's: asking twice reads once.
+        ``request``: an earlier one, which only those take that do not know it.
         """
-        if self._is_done():
-            self._want(self._new_request())
-        request = self._requests[-1]
+        if request is None:
+            request = self._new_request() if self._is_done() else self._requests[-1]
+        if request not in self._requests:
+            self._want(request)
         self._repeated = (request, self._clock.monotonic() + _REPEAT_S)
         self._broadcast(messages.encode_scrub_request(request))
         self.update()

@@ -67,8 +67,8 @@ class Core:
 class Node:
     """An admin listener without its socket, and all that passed it."""
 
-    def __init__(self, secret: str | None = _ROOT) -> None:
-        self.core, self.clock = Core(secret), ManualClock()
+    def __init__(self, secret: str | None = _ROOT, core: Core | None = None) -> None:
+        self.core, self.clock = core or Core(secret), ManualClock()
         self.passed: list[tuple[Request, Response]] = []
         with socket.socket() as unused:
             self._server = AdminServer(
@@ -249,6 +249,38 @@ def test_no_object_is_named_without_the_root_secret_key() -> None:
     assert "to see which objects are damaged, give --data" in result.stderr
     assert not any(b"all is fine" in answer.body for _, answer in node.passed)
     assert node.answer(Request(method="GET", path="/damaged", headers={}, body=b"")).status == 403
+
+
+class Restarting(Core):
+    """Forgets the first ``restarts`` scrubs that it is asked for."""
+
+    def __init__(self, restarts: int) -> None:
+        super().__init__(_ROOT)
+        self._restarts = restarts
+        self.asked: list[str | None] = []
+
+    def start_scrub(self, request: str | None) -> str:
+        self.asked.append(request)
+        return request or "00ff"
+
+    def scrub_states(self) -> list[dict[str, Any]]:
+        request = "00ff" if len(self.asked) > self._restarts else None
+        return [{"name": "n1", "node": "n1@1", "age_s": 0.0, "request": request, "is_done": True}]
+
+
+@pytest.mark.parametrize(("restarts", "code"), [(1, 0), (2, 1)])
+def test_a_member_that_forgot_a_scrub_is_asked_once_more(
+    monkeypatch: pytest.MonkeyPatch, restarts: int, code: int
+) -> None:
+    """Not for ever: the scrub may be what ends it."""
+    for name in ("_ASK_S", "_BEGIN_S", "_SILENT_S_MAX"):
+        monkeypatch.setattr(f"sos.cli.scrub.{name}", 0.0)
+    core = Restarting(restarts)
+
+    result = _command(Node(core=core).serve, "scrub --now")
+
+    assert (result.exit_code, core.asked) == (code, [None, "00ff"])
+    assert "n1 does not know of this scrub" in result.stdout
 
 
 def test_a_wrong_secret_costs_only_the_names_of_a_scrub() -> None:

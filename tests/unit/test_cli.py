@@ -367,19 +367,19 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
         "n1", [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
     )
     try:
-        assert _follow(Console(file=io.StringIO()), admin.admin, "r") == [done]
+        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
     finally:
         admin.close()
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """As when that node is removed meanwhile."""
-    monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
+    monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 0.0)
     admin = _Admin("n1", [])
     admin.close()
 
     with pytest.raises(CommandFailed, match=r"no answer .* go on: `sos scrub --admin"):
-        _follow(Console(file=io.StringIO()), admin.admin, "r")
+        _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
 
 
 def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
@@ -391,7 +391,7 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     begun = done | {"name": "n2", "is_done": False}
     admin = _Admin("n1", [{"nodes": [done, begun]}, {"nodes": [done]}])
     try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
     finally:
         admin.close()
 
@@ -409,7 +409,7 @@ def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
         "n1", [{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}]
     )
     try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
     finally:
         admin.close()
 
@@ -427,7 +427,7 @@ def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
     after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
     admin = _Admin("n1", [{"nodes": [done, *begun]}, after])
     try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r")
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
     finally:
         admin.close()
 

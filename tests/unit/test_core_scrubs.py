@@ -132,6 +132,18 @@ def test_a_request_is_told_again_for_a_while() -> None:
     assert not is_told_after(60.0)
 
 
+def test_a_request_that_a_restart_forgot_is_taken_again() -> None:
+    """Under its own id, so that who knows it does not read again."""
+    bed = Bed()
+    assert bed.scrubs.start_now("forgotten") == "forgotten"
+    assert (AppKind.SCRUB_REQUEST, "forgotten") in bed.sent
+    bed.jobs[-1][1](True, {})
+
+    bed.scrubs.start_now("forgotten")
+
+    assert bed.kinds().count("scrub_now") == 1
+
+
 def test_a_pass_that_died_with_its_gateway_is_told_as_such() -> None:
     """It is not called done: what it had not read may be rotten."""
     bed = Bed()
