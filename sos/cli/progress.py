@@ -75,6 +75,7 @@ class LiveLine:
     def __enter__(self) -> LiveLine:
         if self._status is not None:
             self._status.start()
+            keep_cursor(self._console)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -90,6 +91,11 @@ class LiveLine:
         elif now - self._shown_at > (_CHANGE_S if text != self._shown else _REPEAT_S):
             self._console.print(f"  {elapsed:.1f} s: {text}", markup=False, soft_wrap=True)
             self._shown, self._shown_at = text, now
+
+
+def keep_cursor(console: Console) -> None:
+    """A live display hides it when it starts, and would leave it so after SIGTERM, SIGHUP or Ctrl-Z."""
+    console.show_cursor(True)
 
 
 def _waits(states: Mapping[str, str]) -> str:

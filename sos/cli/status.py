@@ -15,6 +15,7 @@ from rich.text import Text
 
 from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
 from sos.cli.options import admin_option
+from sos.cli.progress import keep_cursor
 from sos.config import Address
 from sos.settings import parse_address, reached_at
 
@@ -69,6 +70,7 @@ def _watch(admin: Address, every_s: float) -> None:
             console.print(_now(admin, console), soft_wrap=True)
             time.sleep(every_s)
     with Live(console=console, auto_refresh=False, transient=True) as live:
+        keep_cursor(console)
         while True:
             live.update(_now(admin, console), refresh=True)
             time.sleep(every_s)

@@ -20,7 +20,7 @@ from rich.console import Console
 
 from sos.cli.options import CommandFailed
 from sos.cli.presign import presign
-from sos.cli.progress import READY, Progress, node_state
+from sos.cli.progress import READY, LiveLine, Progress, node_state
 from sos.cli.scrub import _follow, _problems
 from sos.cli.status import render, show
 from sos.config import Address
@@ -437,6 +437,15 @@ def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
 
 def _body(**changes: object) -> dict[str, Any]:
     return {"ready": False, "cluster_id": "c", "leader": "n1@0", **changes}
+
+
+def test_a_live_line_leaves_the_cursor_visible(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing shows it again after SIGTERM, as from `timeout`, or Ctrl-Z."""
+    monkeypatch.setenv("TERM", "xterm")
+    screen = io.StringIO()
+    with LiveLine(Console(file=screen, force_terminal=True)):
+        shown = screen.getvalue()
+    assert shown.rfind("\x1b[?25h") >= shown.rfind("\x1b[?25l")
 
 
 def test_progress_names_who_is_waited_for_and_why() -> None:
