@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import http.client
 import ssl
-from concurrent.futures import ThreadPoolExecutor
+import threading
 from contextlib import closing
+from queue import SimpleQueue
 
 import click
 
@@ -67,8 +68,18 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
 def _is_served(members: MemberList, name: str) -> bool:
     """Whether a majority goes on without the stopped node: then at least one of its S3 endpoints answers."""
     others = [one for one in members.members if one.s3_address and one.name != name]
-    with ThreadPoolExecutor() as pool:
-        return any(pool.map(_serves, others))
+    answers: SimpleQueue[bool] = SimpleQueue()
+
+    def ask(member: Member) -> None:
+        serves = False
+        try:
+            serves = _serves(member)
+        finally:
+            answers.put(serves)
+
+    for member in others:  # no pool: its end waits for one that stands still, also after Ctrl-C
+        threading.Thread(target=ask, args=(member,), daemon=True).start()
+    return any(answers.get() for _ in others)
 
 
 def _serves(member: Member) -> bool:
