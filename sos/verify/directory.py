@@ -124,7 +124,7 @@ def _locked(path: Path) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise NotVerifiable(
-                f"{path} is in use by a running node: stop it first, or use `sos scrub --now`"
+                f"{path} is in use by a running node, or another command: stop it first, or use `sos scrub --now`"
             ) from error
         yield
     finally:

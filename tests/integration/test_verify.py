@@ -118,7 +118,7 @@ def test_a_sound_directory_is_clean_and_stays_as_it_is(stopped: Stopped) -> None
     assert document["checked"]["applied_index"] == document["checked"]["journal_last"]
     assert _picture(stopped.data) == before
     assert stopped.running_code == 2
-    assert "in use by a running node" in stopped.running
+    assert "in use by a running node, or another command" in stopped.running
     assert len(stopped.running.splitlines()) == 1
 
 
