@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from collections import Counter
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -123,7 +124,13 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
                 started = now
                 if now - heard > _AWAY_S_MAX:
                     fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")
-            last |= {_who(row): row for row in rows}
+            names = {row["name"] for row in last.values()}
+            # A silent namesake is no news: an asked node that lost its disk begins with the first list.
+            last |= {
+                _who(row): row
+                for row in rows
+                if row["age_s"] is not None or row["name"] not in names
+            }
             missed = [
                 row for row in rows if _has_missed(row, request) and _who(row) not in reminded
             ]
@@ -237,13 +244,15 @@ def _show(console: Console, rows: list[dict[str, Any]]) -> None:
     columns = "member", "scrub", "last full pass", "read", "rate", "eta"
     for column in (*columns, "found", "repaired", "unrepaired", "damaged"):
         table.add_column(column)
+    counts = Counter(row["name"] for row in rows)
     for row in rows:
+        member = row["name"] if counts[row["name"]] == 1 else _who(row)
         if row["age_s"] is None or "running" not in row:
-            table.add_row(row["name"], "not heard of")
+            table.add_row(member, "not heard of")
             continue
         rate, eta, last = row["bytes_s"] or row["last_bytes_s"], row["eta_s"], row["last_pass_ms"]
         table.add_row(
-            row["name"],
+            member,
             row["running"] if row["age_s"] < _SILENT_S_MAX else "not reachable",
             "none yet" if last is None else f"{datetime.fromtimestamp(last / 1000, UTC):%F %T}Z",
             _read(row),

@@ -417,6 +417,18 @@ def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
     assert problem.startswith("n2: not scrubbed")
 
 
+def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An asked node that lost its disk begins with the list of the first members."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
+    first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
+    admin = _Admin("n1", [{"nodes": [row]} for row in (begun, first, done)])
+    try:
+        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
+    finally:
+        admin.close()
+
+
 def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
