@@ -334,7 +334,10 @@ class Scrub:
         ]
         await self._try_to_get(unheld)
         for blob in unheld:
-            self._damaged.note(blob, self._access.peek(lambda view, b=blob: view.blob_file(b)))  # type: ignore[misc]
+            self._damaged.note(blob, self._record(blob))
+
+    def _record(self, blob: BlobId) -> BlobRecord | None:
+        return self._access.peek(lambda view: view.blob_file(blob))
 
     async def _in_slices(self, expected: Expected, pace: Pace | None) -> Checked:
         """A large replica: nothing may hold a disk for seconds."""
@@ -449,7 +452,7 @@ class Scrub:
         for number, blob in enumerate({*self._open, *self._damaged.blobs}, start=1):
             if number % _PAGE == 0:
                 await asyncio.sleep(0)  # requests go first
-            record = self._access.peek(lambda view, blob=blob: view.blob_file(blob))  # type: ignore[misc]
+            record = self._record(blob)
             self._damaged.note(blob, record)
             expected = self._open.get(blob)
             if expected is None:
@@ -495,8 +498,7 @@ class Scrub:
             before = len(self._damaged)
             page = self._access.peek(_owed_page(self._self_id, self._owed_after))
             for owed in page:
-                record = self._access.peek(lambda view, o=owed: view.blob_file(o.blob))  # type: ignore[misc]
-                self._damaged.note(owed.blob, record)
+                self._damaged.note(owed.blob, self._record(owed.blob))
             self._owed_after = page[-1].blob if len(page) == _PAGE else b""
             if not self._owed_after or len(self._damaged) <= before:
                 return
