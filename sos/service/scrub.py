@@ -374,7 +374,7 @@ class Scrub:
         """Put a bad copy away and report it; False when it turns out that nothing is lost."""
         expected = checked.expected
         blob = expected.blob_id
-        record = self._access.peek(lambda view: view.blob_file(blob))
+        record = self._record(blob)
         if record is None or self._self_id not in record.holders or blob in self._open:
             return False  # forgotten meanwhile, or found by a read that reported it
         hit("scrub.found")
