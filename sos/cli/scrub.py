@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
+from collections.abc import Collection
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -101,15 +102,8 @@ def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) 
 
 
 def _follow(console: Console, admin: Address, request: str, secret: str) -> list[dict[str, Any]]:
-    """Until every node ended its pass, or is silent for too long; the last row of each.
-
-    Also of one that is no member by then: so it goes, for a while, with one whose catalog the pass found damaged.
-    Its next incarnation has a row of its own: that may have read before it held anything.
-    Not of one that a person took out; an older release does not tell those.
-    """
-    started = heard = time.monotonic()
-    last: dict[str, dict[str, Any]] = {}
-    reminded: set[str] = set()  # each once: the scrub may be what ends it
+    """Until every node ended its pass, or is silent for too long; the last row of each."""
+    heard = _Heard(request)
     with LiveLine(console) as line:
         while True:
             try:
@@ -117,42 +111,82 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
                 away = f"the node at {admin} has not come back to its cluster"
             except AdminUnreachable as error:
                 told, away = {"nodes": []}, str(error)
-            rows, now = told["nodes"], time.monotonic()
-            if rows:
-                heard = now
-            else:  # it starts again, and has to hear of the others anew
-                started = now
-                if now - heard > _AWAY_S_MAX:
-                    fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")
-            names = {row["name"] for row in last.values()}
-            # A silent namesake is no news: an asked node that lost its disk begins with the first list.
-            last |= {
-                _who(row): row
-                for row in rows
-                if row["age_s"] is not None or row["name"] not in names
-            }
-            missed = [
-                row for row in rows if _has_missed(row, request) and _who(row) not in reminded
-            ]
-            if missed and now - started > _BEGIN_S:
-                reminded |= set(map(_who, missed))
+            heard.take(told["nodes"])
+            if heard.is_given_up():
+                fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")
+            if missed := heard.to_remind():
                 _remind(console, missed, admin, request, secret)
-                started = time.monotonic()
+                heard.reminded(missed)
                 continue
-            waiting = [row for row in rows if not _is_settled(row, request, started)]
-            if rows and not waiting:
-                taken_out = told.get("taken_out", ())
-                return [row for row in last.values() if _who(row) not in taken_out]
+            waiting = heard.waiting()
+            if told["nodes"] and not waiting:
+                return heard.last_rows(taken_out=told.get("taken_out", ()))
             line.show("; ".join(map(_at, waiting)) or f"{away}; asking again")
             time.sleep(_ASK_S)
 
 
+class _Heard:
+    """What the asked node has told of the passes for one request."""
+
+    def __init__(self, request: str) -> None:
+        self._request = request
+        self._rows: list[dict[str, Any]] = []  # of the newest answer
+        self._last: dict[str, dict[str, Any]] = {}  # by incarnation
+        self._reminded: set[str] = set()
+        self._answered_at = time.monotonic()
+        self._begun_at = self._answered_at  # from then on members have time to be heard
+
+    def take(self, rows: list[dict[str, Any]]) -> None:
+        """No rows: the asked node starts again, and has to hear of the others anew."""
+        self._rows = rows
+        if rows:
+            self._answered_at = time.monotonic()
+        else:
+            self._begun_at = time.monotonic()
+        names = {row["name"] for row in self._last.values()}
+        for row in rows:
+            # A silent namesake is no news: an asked node that lost its disk begins with the first list.
+            if row["age_s"] is not None or row["name"] not in names:
+                self._last[_who(row)] = row
+
+    def is_given_up(self) -> bool:
+        """Whether the asked node is away for longer than a restart takes."""
+        return not self._rows and time.monotonic() - self._answered_at > _AWAY_S_MAX
+
+    def to_remind(self) -> list[dict[str, Any]]:
+        """Who is heard and has missed the request. Each once: the scrub may be what ends it."""
+        if time.monotonic() - self._begun_at <= _BEGIN_S:
+            return []
+        rows = [row for row in self._rows if _who(row) not in self._reminded]
+        return [row for row in rows if not _is_quiet(row) and not _knows(row, self._request)]
+
+    def reminded(self, rows: list[dict[str, Any]]) -> None:
+        self._reminded.update(map(_who, rows))
+        self._begun_at = time.monotonic()
+
+    def waiting(self) -> list[dict[str, Any]]:
+        return [row for row in self._rows if not self._is_settled(row)]
+
+    def _is_settled(self, row: dict[str, Any]) -> bool:
+        """Its pass of this request ended, or nothing more is to be heard of it."""
+        knows, silent_s = _knows(row, self._request), row["age_s"]
+        if knows and row.get("is_done"):
+            return True
+        if time.monotonic() - self._begun_at < _SILENT_S_MAX:
+            return False
+        return silent_s is None or silent_s > _SILENT_S_MAX or not knows
+
+    def last_rows(self, *, taken_out: Collection[str]) -> list[dict[str, Any]]:
+        """Also of one that is no member by now: so it goes, for a while, with one whose catalog the pass found damaged.
+
+        Its next incarnation has a row of its own: that may have read before it held anything.
+        Not of one that a person took out; an older release does not tell those.
+        """
+        return [row for who, row in self._last.items() if who not in taken_out]
+
+
 def _who(row: dict[str, Any]) -> str:
     return str(row.get("node", row["name"]))
-
-
-def _has_missed(row: dict[str, Any], request: str) -> bool:
-    return not _is_quiet(row) and not _knows(row, request)
 
 
 def _is_quiet(row: dict[str, Any]) -> bool:
@@ -173,16 +207,6 @@ def _remind(
 def _knows(row: dict[str, Any], request: str) -> bool:
     """Whether its newest pass is of this request, or of a later one. An older release tells only the former."""
     return request in (row.get("request"), *row.get("requests", ()))
-
-
-def _is_settled(row: dict[str, Any], request: str, started: float) -> bool:
-    """Its pass of this request ended, or nothing more is to be heard of it."""
-    if _knows(row, request) and row.get("is_done"):
-        return True
-    silent_s = row["age_s"]
-    if time.monotonic() - started < _SILENT_S_MAX:
-        return False
-    return silent_s is None or silent_s > _SILENT_S_MAX or not _knows(row, request)
 
 
 def _at(row: dict[str, Any]) -> str:
