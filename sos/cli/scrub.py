@@ -6,7 +6,6 @@ import json
 import time
 from collections import Counter
 from collections.abc import Collection
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -115,8 +114,7 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
             if heard.is_given_up():
                 fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")
             if missed := heard.to_remind():
-                _remind(console, missed, admin, request, secret)
-                heard.reminded(missed)
+                heard.reminded(missed, _remind(console, missed, admin, request, secret))
                 continue
             waiting = heard.waiting()
             if told["nodes"] and not waiting:
@@ -133,21 +131,28 @@ class _Heard:
         self._rows: list[dict[str, Any]] = []  # of the newest answer
         self._last: dict[str, dict[str, Any]] = {}  # by incarnation
         self._reminded: set[str] = set()
+        self._later: set[str] = set()  # requests that were begun in the place of a reminder
         self._answered_at = time.monotonic()
         self._begun_at = self._answered_at  # from then on members have time to be heard
 
     def take(self, rows: list[dict[str, Any]]) -> None:
         """No rows: the asked node starts again, and has to hear of the others anew."""
-        self._rows = rows
+        self._rows = [self._with_request(row) for row in rows]
         if rows:
             self._answered_at = time.monotonic()
         else:
             self._begun_at = time.monotonic()
         names = {row["name"] for row in self._last.values()}
-        for row in rows:
+        for row in self._rows:
             # A silent namesake is no news: an asked node that lost its disk begins with the first list.
             if row["age_s"] is not None or row["name"] not in names:
                 self._last[_who(row)] = row
+
+    def _with_request(self, row: dict[str, Any]) -> dict[str, Any]:
+        """The pass for a later request serves this one as well."""
+        if any(_knows(row, later) for later in self._later):
+            return row | {"requests": [self._request, *row.get("requests", ())]}
+        return row
 
     def is_given_up(self) -> bool:
         """Whether the asked node is away for longer than a restart takes."""
@@ -160,7 +165,8 @@ class _Heard:
         rows = [row for row in self._rows if _who(row) not in self._reminded]
         return [row for row in rows if not _is_quiet(row) and not _knows(row, self._request)]
 
-    def reminded(self, rows: list[dict[str, Any]]) -> None:
+    def reminded(self, rows: list[dict[str, Any]], passed_on: str) -> None:
+        self._later |= {passed_on} - {self._request}
         self._reminded.update(map(_who, rows))
         self._begun_at = time.monotonic()
 
@@ -195,13 +201,21 @@ def _is_quiet(row: dict[str, Any]) -> bool:
 
 def _remind(
     console: Console, rows: list[dict[str, Any]], admin: Address, request: str, secret: str
-) -> None:
-    """Pass the request on again; who knows it does not read again."""
+) -> str:
+    """Pass the request on again; who knows it does not read again.
+
+    Returns: the request that was passed on. A node of an older release may begin a new one, for all.
+    """
     for row in rows:
         text = f"{row['name']} does not know of this scrub, as after a restart: it is asked to read from the beginning"
         console.print(for_terminal(text), soft_wrap=True, markup=False)
-    with suppress(AdminRefused, AdminUnreachable):  # then they end as not scrubbed
-        ask_document(admin, "POST", "/scrub", body={"request": request}, root_secret_key=secret)
+    try:
+        told = ask_document(
+            admin, "POST", "/scrub", body={"request": request}, root_secret_key=secret
+        )
+    except (AdminRefused, AdminUnreachable):  # then they end as not scrubbed
+        return request
+    return str(told["request"])
 
 
 def _knows(row: dict[str, Any], request: str) -> bool:

@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from sos.admin.proof import CHALLENGE_PATH, Proof
 from sos.cli.options import CommandFailed
 from sos.cli.presign import presign
 from sos.cli.progress import READY, LiveLine, Progress, node_state
@@ -323,7 +324,10 @@ def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> N
 
 # --- progress ---------------------------------------------------------------------------------------
 class _Admin:
-    """An admin listener that answers /status with the next of ``answers``; the last one stays."""
+    """An admin listener that answers /status with the next of ``answers``; the last one stays.
+
+    A POST takes the next one, too, and is proved with "secret".
+    """
 
     def __init__(self, name: str, answers: list[dict[str, Any]], why: str | None = None) -> None:
         self.name = name
@@ -333,8 +337,17 @@ class _Admin:
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
-                body = outer.answers.pop(0) if len(outer.answers) > 1 else outer.answers[0]
-                data = json.dumps(body).encode()
+                self._send(b'{"challenge": "c"}' if self.path == CHALLENGE_PATH else outer.next())
+
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                nonce = self.headers["x-sos-nonce"]
+                proof = Proof.of(
+                    "secret", challenge="c", nonce=nonce, method="POST", path=self.path, body=body
+                )
+                self._send(proof.seal(outer.next()))
+
+            def _send(self, data: bytes) -> None:
                 self.send_response(200)
                 self.send_header("Content-Length", str(len(data)))
                 self.end_headers()
@@ -347,6 +360,10 @@ class _Admin:
         self.admin = Address(host="127.0.0.1", port=self.server.server_port)
         self._thread = threading.Thread(target=self.server.serve_forever, args=(0.01,))
         self._thread.start()
+
+    def next(self) -> bytes:
+        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
+        return json.dumps(answer).encode()
 
     def ended(self) -> str | None:
         return self._why
@@ -370,6 +387,25 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
         assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
     finally:
         admin.close()
+
+
+@pytest.mark.parametrize("passed_on", ["r", "later"])
+def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
+    passed_on: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An asked node of an older release begins another scrub instead: all read again, and it ended with 1."""
+    monkeypatch.setattr("sos.cli.scrub._BEGIN_S", -1.0)
+    monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
+    anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
+    done = anew | {"request": passed_on}
+    admin = _Admin("n1", [{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
+    try:
+        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+    finally:
+        admin.close()
+
+    assert len(rows) == 1
+    assert _problems(rows, "r") == []
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
