@@ -103,13 +103,15 @@ def _name_objects(rows: list[dict[str, Any]], admin: Address, data: str | None) 
 def _follow(console: Console, admin: Address, request: str, secret: str) -> list[dict[str, Any]]:
     """Until every node ended its pass, or is silent for too long; the last row of each."""
     heard = _Heard(request)
+    timeout_s = _QUIET_S  # the line says soon that it is silent
     with LiveLine(console) as line:
         while True:
             try:
-                told = _ask(admin, _QUIET_S)
+                told = _ask(admin, timeout_s)
                 away = f"the node at {admin} has not come back to its cluster"
             except AdminUnreachable as error:
                 told, away = {"nodes": []}, str(error)
+                timeout_s = ANSWER_S_MAX  # it may only be busy
             heard.take(told["nodes"])
             if heard.is_given_up():
                 fail(f"{away}; this scrub is not known to be complete; {_OTHERS_GO_ON}")

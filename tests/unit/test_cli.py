@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from io import StringIO
 from pathlib import Path
@@ -331,6 +332,7 @@ class _Admin:
 
     def __init__(self, name: str, answers: list[dict[str, Any]], why: str | None = None) -> None:
         self.name = name
+        self.busy_s = 0.0  # before each answer
         self._why = why
         outer = self
         self.answers = answers
@@ -348,10 +350,12 @@ class _Admin:
                 self._send(proof.seal(outer.next()))
 
             def _send(self, data: bytes) -> None:
-                self.send_response(200)
-                self.send_header("Content-Length", str(len(data)))
-                self.end_headers()
-                self.wfile.write(data)
+                threading.Event().wait(outer.busy_s)
+                with suppress(ConnectionError):  # who asked has not waited
+                    self.send_response(200)
+                    self.send_header("Content-Length", str(len(data)))
+                    self.end_headers()
+                    self.wfile.write(data)
 
             def log_message(self, *_: object) -> None:
                 return
@@ -406,6 +410,20 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
 
     assert len(rows) == 1
     assert _problems(rows, "r") == []
+
+
+def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The scrub itself may keep it busy. It was called away, and the command ended with 1."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    monkeypatch.setattr("sos.cli.scrub._QUIET_S", 0.01)
+    monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 2.0)
+    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    admin = _Admin("n1", [{"nodes": [done]}])
+    admin.busy_s = 0.1
+    try:
+        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
+    finally:
+        admin.close()
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
