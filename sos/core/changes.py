@@ -50,7 +50,12 @@ class Changes:
         Whoever waits for a change may wait for blobs from a member whose ports the list has wrong.
         """
         change = self._wanted(situation)
-        step = None if change is None else judge(change, situation).step
+        verdict = None if change is None else judge(change, situation)
+        if verdict is not None and verdict.answer.state is ChangeState.DONE:
+            self._change = (
+                None  # nobody may ask again, and its name may soon be that of another node
+            )
+        step = None if verdict is None else verdict.step
         if _marks(step, situation) and self._clock.monotonic() - self._asked_at > _LET_GO_S:
             step = None  # its command may have been interrupted, and a mark is carried through
         return (follow(situation) or step) if step is None or isinstance(step, Wait) else step

@@ -762,6 +762,19 @@ def test_what_is_over_is_in_nobodys_way() -> None:
     assert changes.ask(_remove("n2"), gone).state is ChangeState.WORKING
 
 
+def test_a_removal_that_is_over_does_not_mean_the_next_member_of_that_name() -> None:
+    """Nobody asked for its end, as after Ctrl-C: `add` was refused for it, and the new n3 was to leave."""
+    changes = Changes(clock=_Clock())
+    assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
+    removals = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=True),)
+    assert changes.next_step(_situation("n1", "n2", removals=removals)) is None
+
+    again = _situation("n1", "n2", "n3", removals=removals)
+
+    assert changes.next_step(again) is None
+    assert changes.ask(_add("n3"), again).state is ChangeState.ALREADY
+
+
 @pytest.mark.parametrize(
     ("document", "state"),
     [
