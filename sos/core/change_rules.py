@@ -325,6 +325,9 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
         newcomer = _newcomer_of(situation, name)
         if newcomer is not None and newcomer.address == address and not member.leaving:
             return _done(f"{name} is at {address}, and the empty node there takes its place")
+        says = situation.relocated.get(NodeId(member.node))
+        if member.node in situation.connected and (says is None or says.address == address):
+            return _done(f"{name} is at {address}")
         return _done(f"{name} is at {address}; start it with --listen {address}")
     return _working(
         f"{name} is to move to {address}",

@@ -754,6 +754,16 @@ def test_done_once_is_already_later() -> None:
     assert changes.next_step(situation) is None
 
 
+def test_who_runs_at_its_new_address_is_not_to_be_started() -> None:
+    """It was started there first, or the command is repeated."""
+    move = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
+    says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    elsewhere = _situation("n1", "n2", "n3", relocated={says.node: says})
+    assert judge(move, _situation("n1", "n2", "n3")).answer.reason == "n3 is at 10.0.0.3:7000"
+    assert "start it with --listen" in judge(move, _away("n3", 0)).answer.reason
+    assert "start it with --listen" in judge(move, elsewhere).answer.reason
+
+
 def test_what_is_over_is_in_nobodys_way() -> None:
     """The node that was removed may have told it: then nobody asks the leader again."""
     changes = Changes(clock=_Clock())
