@@ -192,6 +192,7 @@ class NodeTransport:
                 dialer.cancel()
         for name, address in wanted.items():
             if name not in self._dialers:
+                self._troubles.pop(name, None)  # they may be those of an earlier node of this name
                 dialer = Dialer(
                     name=name,
                     address=address,

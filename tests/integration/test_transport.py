@@ -477,6 +477,25 @@ def test_a_removed_incarnation_is_shut_out_and_an_unknown_one_is_not() -> None:
     asyncio.run(scenario())
 
 
+def test_a_name_that_is_dialed_anew_has_none_of_the_troubles_of_its_last_bearer() -> None:
+    """While a new n2 started, `sos member add` said that a removed node answers there: "stop it"."""
+
+    async def scenario() -> None:
+        one, two = await _pair()
+        one.transport.set_peers({})
+        one.transport.set_membership(members=[one.id], removed=[two.id])
+        await until(lambda: _refused(two, RefusalCode.REMOVED), "told so")
+        await close_all(two)
+
+        one.transport.set_peers({"n2": "127.0.0.1:1"})
+
+        (link,) = one.transport.status()
+        await close_all(one)
+        assert link.trouble is None
+
+    asyncio.run(scenario())
+
+
 def test_what_a_removed_incarnation_says_counts_for_nothing() -> None:
     """Decision 82: recovered since, it takes its cluster for one that stayed behind; who obeyed emptied a good node."""
 
