@@ -226,11 +226,7 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 not one["reachable"] or _lacks_room(one) for one in rows
             )
             rest = "no further node may fail" if spare <= 0 else f"{spare} more may fail"
-            how = (
-                "runs without its data"
-                if name in status.get("without_data", {})
-                else "is not reachable"
-            )
+            how = "runs without its data" if _without_data(row, status) else "is not reachable"
             yield Finding(
                 severity=Severity.AT_RISK,
                 what=f"{name} at {row['address']} {how} ({rest})",
@@ -283,9 +279,16 @@ def _is_needed_for_blobs(leaving: dict[str, Any], rows: list[dict[str, Any]]) ->
     return able < min(majority, len(staying))
 
 
+def _without_data(row: dict[str, Any], status: dict[str, Any]) -> str | None:
+    """What the directory of a member is, if it runs without its data. A namesake at another address does not stand for it."""
+    addresses = {one["address"] for one in status["members"] if one["name"] == row["name"]}
+    how: str | None = status.get("without_data", {}).get(row["name"])
+    return how if addresses == {row["address"]} else None
+
+
 def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
     name = row["name"]
-    how = status.get("without_data", {}).get(name)
+    how = _without_data(row, status)
     if how is not None and row.get("leaving"):
         return f"it is leaving, and nobody heals it: `sos member remove {name}` says what that waits for"
     if how is not None and status["ready"]:

@@ -191,6 +191,15 @@ def test_nobody_is_told_to_wait_for_the_healing_of_a_member_that_leaves() -> Non
     assert "`sos member remove n3`" in found.do
 
 
+def test_an_empty_namesake_elsewhere_is_not_taken_for_the_member() -> None:
+    """The member was said to run without its data, and to be healed: it was down, and only had to be started."""
+    namesake = _row("n3", voter=False, address="10.0.9.3:7000")
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False), namesake
+    (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
+    assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
+    assert "start it again with its data directory" in found.do
+
+
 def test_what_was_put_aside_puts_nothing_at_risk() -> None:
     """A healed node keeps it for a person: no reason for a script to ring anybody."""
     (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
