@@ -158,15 +158,8 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
             what=f"{status['node']} does not serve requests, although the cluster has a leader",
             do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; clients can use another node",
         )
-    # Told below, with what to do.
-    away = tuple(
-        f"{row['name']} at {row['address']}: {why}"
-        for row in status["members"]
-        if not row["reachable"]
-        for why in _AWAY
-    ) + tuple(f"{name} runs, but its directory is" for name in status.get("without_data", {}))
     for warning in status.get("warnings", []):
-        if warning.startswith(away):
+        if _is_told_of_member(warning, status):
             continue
         if KEPT_WORDS in warning:
             yield Finding(
@@ -178,6 +171,14 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
             what=warning,
             do="correct what the line names; if it tells of work under way, wait",
         )
+
+
+def _is_told_of_member(warning: str, status: dict[str, Any]) -> bool:
+    """Whether ``_members`` tells it, with what to do. Who is away is also dialed where the seed list has its name."""
+    where, _, why = warning.partition(": ")
+    away = tuple(f"{row['name']} at " for row in status["members"] if not row["reachable"])
+    empty = tuple(f"{name} runs, but its directory is" for name in status.get("without_data", {}))
+    return (where.startswith(away) and why.startswith(_AWAY)) or warning.startswith(empty)
 
 
 def _without_majority(impossible: list[str], status: dict[str, Any]) -> str:

@@ -200,6 +200,14 @@ def test_an_empty_namesake_elsewhere_is_not_taken_for_the_member() -> None:
     assert "start it again with its data directory" in found.do
 
 
+def test_a_member_that_is_away_is_not_missed_at_an_address_of_long_ago() -> None:
+    """That of the seed list is dialed, too; it may be that of an earlier node of this name."""
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False)
+    old = "n3 at 10.0.9.3:7000: not reachable: Connection refused"
+    (found,) = diagnose(_status(*rows, warnings=[old]))
+    assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
+
+
 def test_what_was_put_aside_puts_nothing_at_risk() -> None:
     """A healed node keeps it for a person: no reason for a script to ring anybody."""
     (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
