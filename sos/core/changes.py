@@ -52,9 +52,8 @@ class Changes:
         change = self._wanted(situation)
         verdict = None if change is None else judge(change, situation)
         if verdict is not None and verdict.answer.state is ChangeState.DONE:
-            self._change = (
-                None  # nobody may ask again, and its name may soon be that of another node
-            )
+            # Its command may be gone, and the name may soon be that of another node.
+            self._change = None
         step = None if verdict is None else verdict.step
         if _marks(step, situation) and self._clock.monotonic() - self._asked_at > _LET_GO_S:
             step = None  # its command may have been interrupted, and a mark is carried through
