@@ -140,6 +140,8 @@ class Scrub:
         known = frozenset(self._damaged.blobs)
         telling = asyncio.get_running_loop().create_task(self._tell(report))
         try:
+            # After a start the catalog may lack the last acknowledged writes, and so their blobs.
+            await self._access.read(lambda _: None)
             await self._read_all(position, None)
             self._now = None
             self._passed(position)

@@ -55,6 +55,7 @@ class Catalog:
 
     def __init__(self) -> None:
         self.rows: dict[BlobId, BlobRecord] = {}
+        self.unapplied: dict[BlobId, BlobRecord] = {}  # rows that a barrier brings
         self.checked: list[bytes] = []
         self.is_rotten = False
 
@@ -62,6 +63,7 @@ class Catalog:
         return query(self)
 
     async def read(self, query: Callable[[Any], Any]) -> Any:
+        self.rows |= self.unapplied
         return self.peek(query)
 
     async def look(self, query: Callable[[Any], Any], **_: object) -> Any:
@@ -358,6 +360,18 @@ def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None
             await bed.store(number, KIB, holders)
         bed.path(1).unlink()
         return await bed.make(pull=pull, repair_s_max=1.0).run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
+
+
+def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
+    """P7: before the first election after `sos recover`, it read an old catalog and ended with 0."""
+
+    async def test() -> dict[str, Any]:
+        await bed.store(1, KIB, (NodeId("n3@0000000000000003"),))
+        bed.path(1).unlink()
+        bed.catalog.unapplied, bed.catalog.rows = bed.catalog.rows, {}
+        return await bed.scrub.run_now(bed.reports.append)
 
     assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
 
