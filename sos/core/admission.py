@@ -70,7 +70,7 @@ class Situation:
     unreached: Mapping[NodeId, str] = field(default_factory=dict)
     match_index: Mapping[NodeId, int] = field(default_factory=dict)  # of members and learners
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)  # as they told last
-    in_sync: frozenset[NodeId] = frozenset()  # also learners
+    in_sync: frozenset[NodeId] = frozenset()
     # Compared in full, and owing nothing that was named before the list in force and needs it (``core.leaving``).
     whole: frozenset[NodeId] = frozenset()
     blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)  # of those that were compared

@@ -242,8 +242,8 @@ class CatchUp:
 
     # --- status -----------------------------------------------------------------------------------
     def is_compared(self, member: MemberView) -> bool:
-        """Whether its owed list says all that is missing."""
-        care = self._care.get(member.node)
+        """Whether its owed list says all that is missing: never that of a learner, which has none."""
+        care = self._care.get(member.node) if member.is_listed else None
         return care is not None and care.compared_at is not None and _still_counts(care, member)
 
     def is_in_sync(self, member: MemberView) -> bool:

@@ -77,6 +77,18 @@ def test_each_connection_is_compared_in_full_once() -> None:
     assert len(bed.started) == 2
 
 
+def test_a_learner_is_never_in_sync() -> None:
+    """P14: it owes nothing whatever it lacks. A wiped node was shown in sync while it had no vote, and missed new blobs."""
+    bed, learner = Bed(), replace(BACK, is_listed=False)
+    bed.update(learner)
+    bed.ends[0](True, {"failed": 0})
+    bed.update(learner)
+
+    assert not bed.care.is_compared(learner)
+    assert not bed.care.is_in_sync(learner)
+    assert len(bed.started) == 1
+
+
 def test_a_comparison_that_runs_does_not_pass_for_a_new_one() -> None:
     """Decision 104: its inventory may be hours old."""
     bed = Bed()
