@@ -414,7 +414,7 @@ def _unknown_yet(status: dict[str, Any]) -> Iterator[Finding]:
     owed = [row["blobs_owed"] for row in status["members"]]
     if status.get("unreachable_blobs") is None and all(owed):
         yield Finding(
-            severity=Severity.NOTE,
+            severity=Severity.AT_RISK,
             what="every member lacks some blobs, and it is not counted yet whether any has no good copy at all",
             do="ask again in a few seconds",
         )

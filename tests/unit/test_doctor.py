@@ -237,11 +237,11 @@ def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
 
 
 def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
-    """Or that they are not counted yet; never that nothing is wrong."""
+    """Or that they are not counted yet; never that nothing is wrong, nor exit code 0."""
     rows = [_row(name, blobs_owed=3) for name in ("n1", "n2", "n3")]
     (uncounted,) = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
     (counted,) = diagnose(_status(*rows, unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=0))
-    assert (uncounted.severity, counted.severity) == (Severity.NOTE, Severity.AT_RISK)
+    assert (uncounted.severity, counted.severity) == (Severity.AT_RISK, Severity.AT_RISK)
     assert counted.what.startswith("3 blobs have no good copy")
 
 
