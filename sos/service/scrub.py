@@ -377,6 +377,7 @@ class Scrub:
         expected = checked.expected
         blob = expected.blob_id
         record = self._record(blob)
+        self._damaged.note(blob, record)
         if record is None or self._self_id not in record.holders or blob in self._open:
             return False  # forgotten meanwhile, or found by a read that reported it
         hit("scrub.found")
@@ -392,11 +393,11 @@ class Scrub:
     async def _put_away(self, checked: Checked) -> bool:
         """Whether no file has the name of this damaged or missing copy now."""
         expected = checked.expected
-        if checked.state is not State.DAMAGED:
-            return not await self._files.exists(expected.blob_id)
-        return await self._files.quarantine(
+        if checked.state is State.DAMAGED and await self._files.quarantine(
             expected.blob_id, size_bytes=expected.size_bytes, crc64=expected.crc64
-        )
+        ):
+            return True
+        return not await self._files.exists(expected.blob_id)  # a read may have been first
 
     # --- what becomes of it -----------------------------------------------------------------------
     async def _wait_repaired(self, known: Set[BlobId]) -> None:

@@ -376,6 +376,26 @@ def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
     assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
 
 
+@pytest.mark.parametrize("is_reported", [True, False], ids=["reported", "put away"])
+def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bool) -> None:
+    """P7: it took the last copy for one that somebody else sees to, and ended without a word of it."""
+
+    def on_lost(name: BlobId) -> None:
+        bed.drop_holder(name)
+        bed.path(2).unlink(missing_ok=True)
+        if is_reported:
+            bed.drop_holder(blob(2))
+
+    async def test() -> dict[str, Any]:
+        for number in (1, 2):
+            await bed.store(number, KIB, (N1,))
+            _flip(bed.path(number), 100)
+        bed.on_lost = on_lost
+        return await bed.scrub.run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_blobs"] == 2
+
+
 def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
     """It was read and is owed now: `sos scrub --now` came to 124 %, with no time to go long before its end."""
     told: list[str] = []
