@@ -5,7 +5,7 @@ Nothing is synced. After a power loss the bytes may be others: whoever goes on c
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from sos.blob.layout import BEGUN, TEMPORARY, blob_id_of_name, blob_path
@@ -65,11 +65,19 @@ class BegunCopies:
         """Give what is kept of ``blob_id`` the name ``path``; one of several that ask gets it."""
         return self.has(blob_id) and self._moves(self._path(blob_id.hex()), path)
 
-    def forget_old(self) -> int:
+    def blob_ids(self) -> list[BlobId]:
+        """Those of which anything is kept. Raises: OSError."""
+        found = map(blob_id_of_name, self._disk.listing(f"{self._directory}/{BEGUN}"))
+        return [blob_id for blob_id in found if blob_id is not None]
+
+    def forget_old(self, but: Collection[BlobId]) -> int:
         """Remove what was here as it is at the last call, too: nobody goes on with it. How many files."""
         names = self._disk.listing(f"{self._directory}/{BEGUN}")
         found = frozenset((name, self._size(self._path(name))) for name in names)
-        old, self._seen = found & self._seen, found - self._seen
+        old = {
+            (name, size) for name, size in found & self._seen if blob_id_of_name(name) not in but
+        }
+        self._seen = found - old
         for name, _ in old:
             try:
                 self._disk.unlink(self._path(name))

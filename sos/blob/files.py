@@ -428,9 +428,13 @@ class BlobFiles:
             await self._slow.submit(spool.discard, spool.undiscarded[0])
             spool.undiscarded.popleft()
 
-    async def forget_begun(self) -> int:
+    async def begun(self) -> list[BlobId]:
+        """The blobs of which an interrupted copy is kept."""
+        return await self._slow.submit(self._begun.blob_ids)
+
+    async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
         """Remove begun copies that nobody went on with since the last call; how many."""
-        return await self._slow.submit(self._begun.forget_old)
+        return await self._slow.submit(self._begun.forget_old, but)
 
     def _sync_names(self, directory: str) -> None:
         """The names in ``directory`` are durable. Raises: FatalStop, also if it is gone; Unavailable (no descriptors)."""

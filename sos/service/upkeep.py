@@ -141,9 +141,17 @@ class Upkeep:
     async def forget_begun(self) -> None:
         """Free the room of copies that nobody goes on with: their blob is gone, or others hold enough of it."""
         now = self._clock.monotonic()
-        if now >= self._forget_at_s:
-            self._forget_at_s = now + _BEGUN_S
-            await self._files.forget_begun()
+        if now < self._forget_at_s:
+            return
+        self._forget_at_s = now + _BEGUN_S
+        begun = await self._files.begun()
+        # After a barrier: a node without a leader may be all that `sos recover` will have.
+        only = await self._access.read(partial(self._unheld, begun)) if begun else set()
+        await self._files.forget_begun(but=only)
+
+    def _unheld(self, blobs: list[BlobId], view: View) -> set[BlobId]:
+        records = filter(None, map(view.blob_file, blobs))
+        return {record.blob for record in records if not self._members.has_any(record.holders)}
 
     async def _remove_expired_pins(self) -> None:
         now = self._clock.monotonic()

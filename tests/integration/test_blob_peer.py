@@ -1302,6 +1302,8 @@ def test_a_begun_copy_that_nobody_asks_for_goes(tmp_path: Path) -> None:
         begun = made[0].path / BEGUN / blob(1).hex()
         begun.write_bytes(bytes(MIB))
         assert await made[0].files.forget_begun() == 0
+        assert await made[0].files.begun() == [blob(1)]
+        assert await made[0].files.forget_begun(but={blob(1)}) == 0
         assert begun.exists()
         assert await made[0].files.forget_begun() == 1
         assert not begun.exists()

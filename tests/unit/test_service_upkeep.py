@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, cast
@@ -15,6 +16,7 @@ from sos.blob.quarantine import BadCopy
 from sos.catalog.answers import ForgottenBlob
 from sos.catalog.model import BlobId, NodeId
 from sos.clock import ManualClock
+from sos.errors import Unavailable
 from sos.service.access import CatalogAccess
 from sos.service.upkeep import Upkeep
 from tests.unit.member_samples import addresses_of
@@ -34,6 +36,7 @@ class FakeCatalog:
     forgotten_rows: list[ForgottenBlob] = field(default_factory=list)
     holders: tuple[NodeId, ...] = ()
     floor: int = 0
+    has_leader: bool = True
     link: SimpleNamespace = field(
         default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2, node=N1))
     )
@@ -42,6 +45,8 @@ class FakeCatalog:
         return query(self)
 
     async def read(self, query: Callable[[Any], Any]) -> Any:
+        if not self.has_leader:
+            raise Unavailable("no leader")
         return query(self)
 
     def blob_file(self, name: BlobId) -> object | None:
@@ -69,6 +74,7 @@ class FakeFiles:
 
     here: set[BlobId] = field(default_factory=set)
     pinned: set[BlobId] = field(default_factory=set)
+    unnamed: set[BlobId] = field(default_factory=set)
     bad: list[BadCopy] = field(default_factory=list)
     scans: int = 0
     is_low: bool = False
@@ -94,7 +100,11 @@ class FakeFiles:
         self.here.discard(name)
         return True
 
-    async def forget_begun(self) -> int:
+    async def begun(self) -> list[BlobId]:
+        return sorted(self.unnamed)
+
+    async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
+        self.unnamed.intersection_update(but)
         return 0
 
     async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
@@ -362,3 +372,22 @@ def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
     bed.clock.advance(601)
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == []
+
+
+@pytest.mark.parametrize(
+    ("holders", "has_leader", "stays"),
+    [((N2, N3), True, False), ((N2, N3), False, True), ((LEAVING,), True, True)],
+    ids=["others have it", "they may be gone for good", "`sos recover` left them out"],
+)
+def test_a_begun_copy_stays_while_it_may_be_the_only_one(
+    holders: tuple[NodeId, ...], has_leader: bool, stays: bool
+) -> None:
+    bed = Bed()
+    bed.files.unnamed, bed.catalog.named = {blob(1), blob(2)}, {blob(1)}
+    bed.catalog.holders, bed.catalog.has_leader = holders, has_leader
+
+    with suppress(Unavailable):
+        asyncio.run(bed.upkeep.forget_begun())
+
+    assert (blob(1) in bed.files.unnamed) == stays
+    assert (blob(2) in bed.files.unnamed) != has_leader
