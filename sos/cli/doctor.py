@@ -307,7 +307,11 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
     if sum(one["reachable"] and not one.get("disk_full") for one in voters) <= len(voters) // 2:
         return f"{start}, never with an empty one: too many of the others are full to heal it, or to replace it"
     if status.get("unreachable_blobs") == 0:
-        return f"{start}; an empty directory heals by itself; if the machine is gone for good: {replace}"
+        # The copies of the others count until somebody reads them, and may have rotted.
+        return (
+            f"{start}; if it does not start, `sos rejoin DIR` there keeps its blobs; only if its disk is lost: an empty "
+            f"directory heals by itself; if the machine is gone for good: {replace}"
+        )
     return (
         f"{start}, never with an empty one: it may have the only copies of some blobs; if it does not start, "
         f"`sos rejoin DIR` there keeps them; if its disk is lost for good: {replace}, which says what is lost with it"

@@ -158,6 +158,13 @@ def test_no_advice_to_empty_a_directory_that_may_have_the_only_copies(
     assert "`sos rejoin DIR` there keeps them" in do
 
 
+def test_a_directory_that_can_be_read_is_never_to_be_emptied() -> None:
+    """Copies count until somebody reads them: those of the others may have rotted."""
+    (found,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3", reachable=False)))
+    assert "`sos rejoin DIR` there keeps" in found.do
+    assert "only if its disk is lost: an empty directory heals by itself" in found.do
+
+
 def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
     """Protocols.md 3.7: with an empty and a damaged member, the way on is `sos recover` with what is left."""
     gone = [_row(name, reachable=False) for name in ("n2", "n3")]
