@@ -219,9 +219,10 @@ def rejoin_empty(
             other = _only_other(name, listed or frozenset())
         if other is not None and not is_forced:
             raise StartRefused(
-                f"{path} belongs to one of two members, and {other} alone is no majority, so nobody could admit it again: "
-                f"both would stand still until `sos recover DIR --only {other}` there. `--force` if {other} serves without this "
-                "one: it was removed, or left out by a recover"
+                f"{path} belongs to one of two members, and {other} alone is no majority, so nobody could admit it again. "
+                f"If it is damaged, it may still have what {other} lacks: stop both, `sos recover {path} --only {name},{other}`; "
+                f"only if it is a backup, or nothing in it can be used: `sos recover DIR --only {other}` there. `--force` if "
+                f"{other} serves without this one: it was removed, or left out by a recover"
             )
         knows_more = identity is not None and identity.knows_more
         if knows_more and not is_forced:

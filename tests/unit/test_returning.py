@@ -264,8 +264,10 @@ def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) 
     """Protocols.md 3.7: the other one is no majority, so nobody could admit it again."""
     directory = _member(tmp_path, count=2)
     two = frozenset({directory.identity.node, OTHER})
-    with pytest.raises(StartRefused, match=r"n2 alone is no majority.*--only n2.*--force"):
+    with pytest.raises(StartRefused, match=r"n2 alone is no majority.*--only n2.*--force") as no:
         _rejoin(tmp_path, listed=two)
+    # The other one may have been put back, or be damaged, too.
+    assert f"`sos recover {tmp_path} --only n1,n2`" in str(no.value).partition("--only n2")[0]
     assert _start(_config(tmp_path), ManualClock()).identity == directory.identity
 
     said = _rejoin(tmp_path, listed=two, is_forced=True)
