@@ -214,7 +214,7 @@ def rejoin_empty(
             if listed is None and not is_forced:
                 raise StartRefused(
                     f"nothing in {path} tells any more who the members of its cluster are: if there are two, the other one alone "
-                    "could admit nobody; if there are more: `--force`"
+                    "could admit nobody. `--force` if the others serve without this node: there are more, or a `sos recover` left it out"
                 )
             other = _only_other(name, listed or frozenset())
         if other is not None and not is_forced:

@@ -101,7 +101,8 @@ _TEXTS: Final[Mapping[RefusalCode, str]] = {
     "node, else `sos rejoin DIR`",
     RefusalCode.NEW_EPOCH: "this node stayed behind a `sos recover` of its cluster: stop it and run that command here, too, "
     "if it names this node, else `sos rejoin DIR`",
-    RefusalCode.OTHER_EPOCH: "a `sos recover` went on with other nodes there than here, so each side is a cluster of its own: "
+    RefusalCode.OTHER_EPOCH: "a `sos recover` went on with other nodes there than here. A node that waits with a damaged directory "
+    "keeps its blobs by `sos rejoin DIR --force`, once the others serve. Else each side is a cluster of its own: "
     "stop the side that is to give up what it has, move its directories away, and start its nodes empty, with `--join` to the other",
     RefusalCode.REMOVED: "a node answers there that was removed from the cluster: stop it",
     RefusalCode.OLD_BOOT: "its disk was put back to an older state: it has to come back as an empty member",

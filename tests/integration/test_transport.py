@@ -342,6 +342,24 @@ def test_only_a_later_recovery_of_the_own_cluster_leaves_a_node_behind(
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("dials", ["damaged", "recovered"])
+def test_a_node_that_knows_no_members_is_told_how_to_keep_its_blobs(dials: str) -> None:
+    """Without catalog and journal it cannot tell that it was left out; it may have the only copies."""
+
+    async def scenario() -> None:
+        damaged, recovered = make_node("n1"), make_node("n2", epoch=next_epoch(0, [node_id("n2")]))
+        dialer, dialed = (damaged, recovered) if dials == "damaged" else (recovered, damaged)
+        dialer.transport.set_peers({dialed.id.partition("@")[0]: dialed.address})
+        await damaged.transport.start()
+        await recovered.transport.start()
+        await until(lambda: dialer.transport.status()[0].refusal is not None, "refused")
+        trouble = dialer.transport.status()[0].trouble
+        await close_all(damaged, recovered)
+        assert "`sos rejoin DIR --force`" in str(trouble).partition("empty")[0]
+
+    asyncio.run(scenario())
+
+
 def test_a_release_that_does_not_tell_its_epoch_leaves_nobody_behind(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

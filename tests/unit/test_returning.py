@@ -278,7 +278,9 @@ def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) 
 def test_who_cannot_tell_the_members_is_emptied_only_if_a_person_insists(tmp_path: Path) -> None:
     """Protocols.md 3.7: it may be one of two. A lost identity alone hides nothing."""
     _member(tmp_path, count=3)
-    with pytest.raises(StartRefused, match=r"tells any more who the members .*--force"):
+    with pytest.raises(
+        StartRefused, match=r"who the members .*--force.* `sos recover` left it out"
+    ):
         _rejoin(tmp_path, listed=None)
     (tmp_path / "identity").write_bytes(b"rot")
     PeerBoots.load(DISK, str(tmp_path)).saw(OTHER, 1)
