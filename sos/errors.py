@@ -37,6 +37,11 @@ REJOIN_ADVICE: Final = (
     f"`sos rejoin DIR`; {LOST_DIRECTORY_ADVICE}"
 )
 
+# Before anybody gives up blobs of which no member has a good copy.
+OTHER_COPIES_ADVICE: Final = (
+    "a node that is no member now may still have them: start one that went down while it healed; on one that was removed, or "
+    "left out by `sos recover`: `sos rejoin DIR`, start it, `sos member add`"
+)
 
 # To whoever knows writes that a majority forgot.
 KEEP_ADVICE: Final = (

@@ -24,6 +24,7 @@ from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.config import Address
+from sos.errors import OTHER_COPIES_ADVICE
 
 _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second
@@ -263,8 +264,8 @@ def _problems(rows: list[dict[str, Any]], request: str) -> list[str]:
     count = max((row.get("damaged_blobs", 0) for row in rows), default=0)
     if count:
         problems.append(
-            f"{count} blobs are damaged on all members; a node that was removed, or left out by `sos recover`, may still "
-            "have them: `sos rejoin DIR` there, start it, `sos member add`. Wait while `sos scrub` shows their number falling. "
+            f"{count} blobs are damaged on all members; {OTHER_COPIES_ADVICE}. "
+            "Wait while `sos scrub` shows their number falling. "
             "Else, unless a GET still answers, write these objects again, or delete them (of many, only "
             "`scrub.object.damaged` in a node's log names all): "
             + (", ".join(objects) or "not known yet")

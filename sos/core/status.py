@@ -10,6 +10,7 @@ from sos.core.member import Member
 from sos.core.risk import Risk
 from sos.core.table import member_rows, member_views, waiting_rows
 from sos.disk import name_exists
+from sos.errors import OTHER_COPIES_ADVICE
 
 
 def formed_status(member: Member, *, is_ready: bool, warnings: list[str]) -> dict[str, Any]:
@@ -84,8 +85,7 @@ def _damage_warnings(damaged_blobs: int | None) -> list[str]:
         return []
     return [
         f"{damaged_blobs} blobs are damaged or missing on all members, and what names them cannot be read: `sos scrub` "
-        "lists them; a node that was removed may still have them: `sos rejoin DIR` there, start it, `sos member add`; "
-        "else write those objects again from your copy"
+        f"lists them; {OTHER_COPIES_ADVICE}; else write those objects again from your copy"
     ]
 
 

@@ -219,6 +219,13 @@ def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> Non
         assert "sos rejoin" in Refusal(code=code).text
 
 
+def test_nothing_is_to_be_deleted_before_a_node_that_heals_is_back() -> None:
+    """Between the two entries that admit it again it is no member, and its copies count for nothing."""
+    row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
+    (problem,) = _problems([row], "r")
+    assert "went down while it healed" in problem.partition("delete them")[0]
+
+
 def test_status_of_an_unformed_node_says_once_that_it_waits(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
