@@ -194,7 +194,8 @@ def _without_majority(impossible: list[str], status: dict[str, Any]) -> str:
         return (
             "if they run, this node is cut off and they may well serve: see `sos doctor` there, and open the way between the node "
             "ports. Else start these nodes again, with their data directories; only if their disks are lost for good: "
-            "stop the survivors, run `sos recover DIR --only NAME,...` with all of them on one, and what it prints on each of the others"
+            "stop the survivors (a damaged directory counts as one), run `sos recover DIR --only NAME,...` with all of them on "
+            "one, and what it prints on each of the others"
         )
     lacking = ", ".join(f"{name} (its directory is {how})" for name, how in running.items())
     empty = [name for name, how in running.items() if how == "empty"]

@@ -230,7 +230,8 @@ def rejoin_empty(
         if not is_forced and _holds_promises(identity) and not is_served(name):
             raise StartRefused(
                 f"no other member of {name}'s cluster serves requests now: nobody could heal it, and what it has may be all "
-                "that is left. Start the others first; `--force` if they serve, and only this machine cannot reach them. "
+                "that is left. Start the others first; if too few of them are left: `sos recover` with this node among "
+                "the survivors. `--force` if they serve, and only this machine cannot reach them. "
                 f"If the directory was only moved: `sos rejoin {path} --moved`"
             )
         _list_aside(disk, path)  # before there is a new incarnation

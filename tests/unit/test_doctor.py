@@ -88,6 +88,7 @@ def test_a_sound_cluster_has_no_finding() -> None:
         (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "this node is cut off"),
         (_status(ready=False), Severity.BROKEN, "does not serve", "log"),
         (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "sos recover"),
+        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "a damaged directory counts"),
         (_status(_row("n1"), _row("n2"), _row("n3", reachable=False)), Severity.AT_RISK, "no further node may fail", "member replace"),
         (_status(*(_row(f"n{i}") for i in range(1, 5)), _row("n5", reachable=False)), Severity.AT_RISK, "1 more may fail", "start it"),
         (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=7, eta_s=12.0), _row("n3")), Severity.AT_RISK, "7 replicas to get, about 12 s", "wait"),

@@ -365,8 +365,9 @@ def test_no_member_is_emptied_while_nobody_could_heal_it(tmp_path: Path) -> None
     """P1: of three that were all moved by a copying tool, or are all damaged, each would have been emptied in turn."""
     _member(tmp_path, count=3)
     before = _content(tmp_path)
-    with pytest.raises(StartRefused, match="nobody could heal it"):
+    with pytest.raises(StartRefused, match="nobody could heal it") as no:
         _rejoin(tmp_path, is_served=False)
+    assert "`sos recover` with this node among the survivors" in str(no.value)
     assert _content(tmp_path).items() >= before.items()
     assert "is now n1@" in _rejoin(tmp_path, is_served=False, is_forced=True)
 
