@@ -15,6 +15,7 @@ from sos.verify.directory import NotVerifiable, verify_directory
 from sos.verify.findings import Finding, Progress
 
 _MIB = 1024 * 1024
+_ADVICE = "delete nothing, and start the node: it mends from the others, or says what to do; then `sos scrub --now`"
 
 
 @click.command(short_help="Check the directory of a stopped node.")
@@ -69,6 +70,8 @@ def verify(directory: Path, as_json: bool) -> None:
         console.print(
             f"{report.node or directory}: {verdict} ({read})", soft_wrap=True, markup=False
         )
+        if damage:
+            console.print(_ADVICE, soft_wrap=True, markup=False)
     if damage:
         raise SystemExit(1)
 

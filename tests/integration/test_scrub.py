@@ -248,6 +248,7 @@ def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path)
         verified = run_sos("verify", str(node.data))
         assert verified.returncode == 1
         assert "no member is known to have a good copy" in verified.stdout
+        assert verified.stdout.splitlines()[-1].startswith("delete nothing, and start the node")
         file.write_bytes(sound)
         verified = run_sos("verify", str(node.data))
         assert (verified.returncode, "keep it" in verified.stdout) == (0, True)
