@@ -46,7 +46,7 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
         raise StartRefused(
             f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, copy the directory, and run "
             "`sos rejoin DIR --moved` (start with an empty one only among three or more members, and "
-            "only if other members have the data); "
+            "only if other members have the data, as `sos scrub --now` there tells); "
             f"to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
             exit_code=EXIT_DISK,
         )

@@ -196,3 +196,8 @@ class MajorityForgot(FatalStop):
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{why}: {KEEP_ADVICE}", exit_code=EXIT_REMOVED)
+
+
+def without_advice(why: str) -> str:
+    """What was found, where `REJOIN_ADVICE` is not what a person has to do."""
+    return why.removesuffix(f": {REJOIN_ADVICE}")

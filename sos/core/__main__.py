@@ -17,7 +17,7 @@ from sos.config import Config
 from sos.core import start
 from sos.core.process import CoreProcess
 from sos.core.recovery import recall
-from sos.core.returning import note_damage, without_advice
+from sos.core.returning import note_damage
 from sos.core.sync_times import SyncTimes, TimedDisk
 from sos.disk import SystemDisk, misplaced, start_refusal
 from sos.errors import (
@@ -30,6 +30,7 @@ from sos.errors import (
     Shortage,
     StartRefused,
     is_shortage,
+    without_advice,
 )
 from sos.inherit import Inheritance, receive
 from sos.telemetry import log

@@ -26,12 +26,11 @@ from sos.clock import Clock
 from sos.core.left_out import count_left_out
 from sos.core.members import to_raft_list
 from sos.core.only_member import OnlyMember
-from sos.core.returning import without_advice
 from sos.core.salvage import Salvage, Use, examine, journal_of, remake_identity, repair
 from sos.core.snapshots import is_as_installed
 from sos.core.start import OpenDirectory, check_parts, has_catalog, probe_catalog
 from sos.disk import Disk, give_all_to_owner
-from sos.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
+from sos.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused, without_advice
 from sos.raft import quarantine
 from sos.raft.boots import PeerBoots, forget_starts
 from sos.raft.engine import COMMAND

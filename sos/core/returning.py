@@ -20,7 +20,7 @@ from sos.clock import Clock, IdSource
 from sos.config import Config
 from sos.core.only_member import OnlyMember
 from sos.disk import Disk
-from sos.errors import EXIT_DAMAGE, REJOIN_ADVICE, FatalStop, Shortage, StartRefused, is_shortage
+from sos.errors import EXIT_DAMAGE, FatalStop, Shortage, StartRefused, is_shortage, without_advice
 from sos.raft import quarantine
 from sos.raft.boots import PeerBoots
 from sos.raft.identity import (
@@ -124,11 +124,6 @@ def _may_have_company(config: Config, disk: Disk) -> bool:
     if len(config.node.seeds) > 1 or config.node.join:
         return True
     return bool(PeerBoots.load(disk, config.node.data).highest)
-
-
-def without_advice(why: str) -> str:
-    """What was found, for a node that needs no person to do anything about it."""
-    return why.removesuffix(f": {REJOIN_ADVICE}")
 
 
 def _why_noted(disk: Disk, path: str, identity: Identity) -> str | None:

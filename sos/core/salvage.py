@@ -34,7 +34,7 @@ from sos.child import child_command
 from sos.clock import Clock
 from sos.core.start import has_catalog, probe_catalog
 from sos.disk import Disk
-from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused, without_advice
 from sos.raft import quarantine
 from sos.raft.engine import NO_OP
 from sos.raft.identity import MARK_NAME, DataDirectory, Empty, Formed, Identity, any_mark
@@ -158,7 +158,8 @@ def examine(
         "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this node out of --only; "
         f"if there is no other, {last}"
     )
-    raise StartRefused(f"{'; '.join(troubles)}: {advice}", exit_code=EXIT_DAMAGE)
+    found = "; ".join(map(without_advice, troubles))
+    raise StartRefused(f"{found}: {advice}", exit_code=EXIT_DAMAGE)
 
 
 def _mark_advice(directory: DataDirectory, mark: str | Path) -> str:

@@ -406,6 +406,18 @@ def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Pa
         assert listed == frozenset(member.node for member in record.members)
 
 
+def test_a_directory_of_no_use_gets_one_advice(tmp_path: Path) -> None:
+    """Not that of a start as well, which names the command that has just refused."""
+    _member(tmp_path)
+    _damage_journal(tmp_path)
+    _damage_catalog(tmp_path)
+
+    with pytest.raises(StartRefused, match="nothing is left to go on with") as refused:
+        _recover(tmp_path)
+
+    assert "sos recover" not in str(refused.value)
+
+
 def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
     """Decision 108: only alone, with its address, and told that it may lack writes and ends nobody."""
     record = _member(tmp_path, is_listed=False)
