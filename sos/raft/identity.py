@@ -2,7 +2,7 @@
 
 Raft counts by ``name@incarnation``, so an incarnation that comes back without what it promised could elect
 two leaders. Hence the order in ``create`` and ``renew``: first a new incarnation is durable, then anything old
-is deleted or put aside; and ``journal/``, ``catalog/`` and ``blobs/`` each carry the incarnation they belong to
+is put aside; and ``journal/``, ``catalog/`` and ``blobs/`` each carry the incarnation they belong to
 (protocols.md 1).
 """
 
@@ -123,9 +123,9 @@ class DataDirectory:
 
     @classmethod
     def create(cls, disk: Disk, path: str, *, name: str, ids: IdSource) -> DataDirectory:
-        """A new identity in ``path``, which exists; whatever was in its parts is deleted afterwards.
+        """A new identity in ``path``, which exists.
 
-        Raises: StartRefused (bad name, no space), FatalStop.
+        Raises: StartRefused (bad name, no space, a part is not empty), FatalStop.
         """
         check_name(name)
         identity = Identity(
@@ -369,6 +369,7 @@ class DataDirectory:
                 if self._read_mark(name) == self._mark():
                     continue
                 if formation.returned is None or not self._keep(name, formation.returned):
+                    self._refuse_content(name)
                     self._empty_part(name)
                 write_file(self._disk, self.part(name), MARK_NAME, self._mark())
                 failpoints.hit("wipe.after_part")
@@ -386,6 +387,16 @@ class DataDirectory:
             self._disk, self._path, name=returned.quarantine, part=name, why=returned.why
         )
         return False
+
+    def _refuse_content(self, name: str) -> None:
+        """A start that was cut short leaves half a mark at most; more is what a person put there. Raises: StartRefused."""
+        part = self.part(name)
+        names = self._disk.listing(part) if self._disk.exists(part) else []
+        if any(not one.startswith(MARK_NAME) for one in names):
+            raise StartRefused(
+                f"{part} is not empty, and not marked as that of {self._identity.node}, which is an empty node: move it "
+                "away. To start an old directory, put all of it in this place, with its `identity`"
+            )
 
     def _empty_part(self, name: str) -> None:
         disk, part = self._disk, self.part(name)

@@ -19,7 +19,7 @@ from sos.raft.identity import (
     Prepared,
     lock_directory,
 )
-from sos.raft.small_files import decode_document
+from sos.raft.small_files import decode_document, write_file
 from tests.faults.simdisk import SimDisk
 
 CLUSTER = bytes(range(16))
@@ -136,35 +136,22 @@ def test_a_wiped_part_is_noticed(part: str) -> None:
     assert _load(disk).identity == again.identity
 
 
-def test_a_new_incarnation_deletes_the_old_content_and_only_after_the_new_incarnation() -> None:
-    """Guards protocols.md 1.2: no crash leaves an emptied journal under the old incarnation."""
+@pytest.mark.parametrize("part", PARTS)
+@pytest.mark.parametrize("is_renewed", [False, True], ids=["new", "emptied before"])
+def test_what_is_put_into_a_waiting_node_is_not_deleted(part: str, is_renewed: bool) -> None:
+    """P16: it waits because nobody is there, so a part of the old disk that is moved here may be the last copy."""
     disk = _disk()
-    old = _create(disk)
-    old.write_formed(cluster_id=CLUSTER, record=b"r")
-    disk.create("/n1/journal/vote").fsync()
-    disk.mkdir("/n1/blobs/00")
-    disk.create("/n1/blobs/00/blob").fsync()
-    for path in ("/n1/journal", "/n1/blobs", "/n1/blobs/00"):
-        disk.fsync_directory(path)
-    points: list[SimDisk] = []
-    disk.on_change = lambda: points.append(disk.clone())
+    _create(disk)
+    if is_renewed:
+        disk.lose_file("/n1/blobs/incarnation")  # so they are put aside, too
+        DataDirectory.renew(disk, "/n1", name="n1", ids=_Other(), wall_ms=0, why="damage")
+    write_file(disk, f"/n1/{part}", "incarnation", b"0123456789abcdef\n")
+    write_file(disk, f"/n1/{part}", "last-copy", b"")
 
-    DataDirectory.create(disk, "/n1", name="n1", ids=_Other())
+    with pytest.raises(StartRefused, match=f"{part} is not empty"):
+        _load(disk)
 
-    emptied = 0
-    for point in points:
-        for state in point.power_loss_states():
-            loaded = _load(state)
-            if loaded.identity.node == old.identity.node:
-                assert state.exists("/n1/journal/vote")
-                assert state.exists("/n1/blobs/00/blob")
-                assert loaded.wiped_parts() == ()
-            else:
-                emptied += 1
-                assert loaded.wiped_parts() == ()
-                assert state.listing("/n1/journal") == ["incarnation"]
-                assert state.listing("/n1/blobs") == ["incarnation"]
-    assert emptied > 10
+    assert disk.exists(f"/n1/{part}/last-copy")
 
 
 def test_every_write_is_durable_and_atomic() -> None:
