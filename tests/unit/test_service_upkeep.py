@@ -330,7 +330,7 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     bed = Bed()
     forgotten, named, young = (BadCopy(blob(index), str(index)) for index in (5, 6, 10))
     bed.files.bad = [young, named, forgotten]
-    bed.catalog.named = {named.blob}
+    bed.catalog.named, bed.files.here = {named.blob}, {named.blob}
     bed.catalog.floor = 10
 
     for holders in ((), (N2,), (N2, LEAVING)):
@@ -345,12 +345,14 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     assert bed.files.bad == [young]
 
 
-def test_a_bad_copy_stays_until_it_is_replaced_on_a_disk_at_its_reserve() -> None:
-    """Without it the blob would be missing there like any other, and wait for room."""
+@pytest.mark.parametrize("is_low", [False, True], ids=["with room", "at its reserve"])
+def test_a_bad_copy_stays_until_it_is_replaced(is_low: bool) -> None:
+    """P7: of the two that are counted one may be dead, and one have another bad block. At the reserve, without it the blob
+    would be missing like any other, and wait for room."""
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
-    bed.files.is_low = True
+    bed.files.is_low = is_low
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [copy]
 
