@@ -253,7 +253,7 @@ class DataDirectory:
         own, found = self._mark(), []
         for name in self.wiped_parts():
             mark = self._read_mark(name)
-            if mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1):
+            if _is_rotten(mark, own):
                 found.append(os.path.join(self.part(name), MARK_NAME))
         return found
 
@@ -381,7 +381,8 @@ class DataDirectory:
         old = f"{returned.incarnation}\n".encode()
         if not self._disk.exists(self.part(name)):
             return False
-        if name == "blobs" and self._read_mark(name) == old:
+        mark = self._read_mark(name)
+        if name == "blobs" and (mark == old or _is_rotten(mark, old)):
             return True
         quarantine.put_aside(
             self._disk, self._path, name=returned.quarantine, part=name, why=returned.why
@@ -517,6 +518,10 @@ def _read_mark(disk: Disk, path: str, part: str) -> bytes | None:
         return read_file(disk, os.path.join(path, part, MARK_NAME))
     except OSError as error:
         raise _io_error(path, error) from error
+
+
+def _is_rotten(mark: bytes | None, own: bytes) -> bool:
+    return mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1)
 
 
 def any_mark(disk: Disk, path: str) -> str:

@@ -119,6 +119,17 @@ def test_only_blobs_of_this_incarnation_are_kept() -> None:
     assert disk.listing("/n1/blobs") == ["incarnation"]
 
 
+@pytest.mark.parametrize("bit", [0, 7], ids=["another digit", "no digit"])
+def test_blobs_are_kept_whose_mark_has_rotted(bit: int) -> None:
+    """P7: they may be the last copies, and nothing reads a quarantine before it is deleted."""
+    disk, _ = _member()
+    disk.flip_bit("/n1/blobs/incarnation", bit)
+
+    assert _renew(disk).wiped_parts() == ()
+
+    assert disk.exists("/n1/blobs/blob")
+
+
 @pytest.mark.parametrize("damage", ["flip", "lose"])
 def test_an_unreadable_identity_is_renewed_too(damage: str) -> None:
     """Protocols.md 1.2: nobody can tell what it promised, so it is another one, which must not make a cluster."""
