@@ -169,6 +169,8 @@ def _carry_out(
             repair(disk, directory, salvage, clock)
     # LMDB's files; also those of a command that was cut short, after which nothing is left to repair.
     give_all_to_owner(directory.part("catalog"))
+    if made.is_apart:
+        quarantine.mark_only_copies(disk, path)
     forget_starts(disk, path)  # the first election needs all of them, so the longest log wins
     # From here on, not from the next start: until then `sos rejoin` could still empty the only survivor.
     OnlyMember(disk, path).mark(is_only=survivors.nodes == {survey.node})

@@ -10,6 +10,7 @@ Nothing in quarantine is ever read again by a node; the newest two are kept for 
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
@@ -136,6 +137,14 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
 def has_only_copy(disk: Disk, path: str) -> bool:
     """Whether a catalog in quarantine names what no other does. Raises: OSError."""
     return any(aside.is_only_copy for aside in list_aside(disk, path))
+
+
+def mark_only_copies(disk: Disk, path: str) -> None:
+    """Nobody will heal this node: all that it put aside may have what no other catalog has. Raises: OSError, FatalStop."""
+    with suppress(FileNotFoundError):  # a link that leads nowhere: nothing is swept then
+        for aside in list_aside(disk, path):
+            if disk.is_directory(aside.path):
+                write_file(disk, aside.path, _ONLY_COPY_NAME, b"")
 
 
 def quarantine_name(wall_ms: int, incarnation: str) -> str:

@@ -436,6 +436,20 @@ def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
     assert run_only([own])[1].is_done
 
 
+@pytest.mark.parametrize("is_listed", [True, False], ids=["member", "learner"])
+def test_what_was_put_aside_and_never_healed_is_the_only_copy(
+    tmp_path: Path, is_listed: bool
+) -> None:
+    """P16: that catalog may be newer than all that the learner was sent; the sweep took the files that only it names."""
+    disk, path = SystemDisk(), str(tmp_path)
+    _member(tmp_path, is_listed=is_listed)
+    (tmp_path / "quarantine" / "before" / "catalog").mkdir(parents=True)
+
+    recover(disk, path, ["n1=10.0.0.1:7000"], clock=ManualClock(), is_sure=True)
+
+    assert quarantine.has_only_copy(disk, path) != is_listed
+
+
 def test_a_learner_goes_on_that_died_right_after_it_installed_a_copy(tmp_path: Path) -> None:
     """Decision 108: its journal is still empty, and its catalog has everything. It was refused as no member."""
     _member(tmp_path, last=1, is_listed=False)
