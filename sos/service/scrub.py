@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from sos.service.scrub_memory import ScrubMemory
 
 _PAGE: Final = 500  # rows decoded without an await
+_BARRIER_ATTEMPTS: Final = 6  # of 3 s each: an election, or the log that a restart has missed
 _LOOK_S: Final = 5.0
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
@@ -140,8 +141,7 @@ class Scrub:
         known = frozenset(self._damaged.blobs)
         telling = asyncio.get_running_loop().create_task(self._tell(report))
         try:
-            # After a start the catalog may lack the last acknowledged writes, and so their blobs.
-            await self._access.read(lambda _: None)
+            await self._catch_up()
             await self._read_all(position, None)
             self._now = None
             self._passed(position)
@@ -186,6 +186,14 @@ class Scrub:
         }
 
     # --- a pass -----------------------------------------------------------------------------------
+    async def _catch_up(self) -> None:
+        """After a start the catalog may lack the last acknowledged writes, and so their blobs. Raises: Unavailable."""
+        for _ in range(_BARRIER_ATTEMPTS - 1):
+            with suppress(Unavailable):
+                return await self._access.read(lambda _: None)
+            await asyncio.sleep(_SETTLE_S)
+        return await self._access.read(lambda _: None)
+
     async def _rest(self) -> None:
         """Until the next paced pass is due."""
         while True:

@@ -139,6 +139,22 @@ def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> N
     assert run.cluster.world.counts["scrub.replica.repaired"] == 3
 
 
+@pytest.mark.parametrize(("away_s", "passes"), [(5.0, True), (60.0, False)])
+def test_a_scrub_waits_a_while_for_its_barrier(run: Run, away_s: float, passes: bool) -> None:
+    """A member that was asked again after its restart, or during an election, gave up after 3 s."""
+    machine, streams = run.machine, run.cluster.streams
+    assert machine.member is not None
+    scrubs = machine.member.scrubs
+    pairs = {(machine.name, other) for other in run.cluster.machines if other != machine.name}
+    streams.cut |= pairs
+    run.cluster.world.at(away_s, lambda: streams.mend(pairs))
+
+    machine.loops()[0].call_soon(scrubs.start_here)
+    run.until(lambda: scrubs.own()["request"] is not None and scrubs.own()["is_done"])
+
+    assert (scrubs.own()["error"] is None) == passes
+
+
 def test_a_scrub_does_not_wait_for_what_was_damaged_before(run: Run) -> None:
     """Nobody is at work on it; the last look before a removal waited as well, up to 90 s."""
     _rot_everywhere(run, _store(run, "key"), (0, 0, 0))
