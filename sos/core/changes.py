@@ -26,6 +26,7 @@ class Changes:
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
         self._change: Change | None = None
+        self._ended: Change | None = None  # done, and its command was not told yet
         self._asked_at = 0.0
 
     def ask(self, change: Change, situation: Situation) -> ChangeAnswer:
@@ -35,11 +36,12 @@ class Changes:
         if busy is not None:
             return ChangeAnswer(state=ChangeState.REFUSED, reason=busy)
         answer = judge(change, situation).answer
-        is_known = change == self._change
         if answer.state is ChangeState.WORKING:
-            self._change, self._asked_at = change, now
-        elif is_known:
+            self._change, self._ended, self._asked_at = change, None, now
+        elif change == self._change:
             self._change = None
+        elif change == self._ended and now - self._asked_at <= _LAPSE_S:
+            self._ended = None
         elif answer.state is ChangeState.DONE:
             return replace(answer, state=ChangeState.ALREADY)
         return answer
@@ -51,9 +53,9 @@ class Changes:
         """
         change = self._wanted(situation)
         verdict = None if change is None else judge(change, situation)
-        if verdict is not None and verdict.answer.state is ChangeState.DONE:
+        if self._change and verdict and verdict.answer.state is ChangeState.DONE:
             # Its command may be gone, and the name may soon be that of another node.
-            self._change = None
+            self._change, self._ended = None, self._change
         step = None if verdict is None else verdict.step
         if _marks(step, situation) and self._clock.monotonic() - self._asked_at > _LET_GO_S:
             step = None  # its command may have been interrupted, and a mark is carried through
@@ -84,7 +86,7 @@ class Changes:
 
     def reset(self) -> None:
         """This node leads no more: who asked asks the next leader."""
-        self._change = None
+        self._change = self._ended = None
 
     def _wanted(self, situation: Situation) -> Change | None:
         if self._change is not None and self._clock.monotonic() - self._asked_at > _LAPSE_S:
