@@ -175,10 +175,10 @@ class Upkeep:
             await self._files.remove_bad([copy for copy in needless if copy.blob not in waiting])
 
     async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
-        """Only the repair shows that the copies of others are good. At the reserve it is made only while the bad one is there."""
+        """Those whose new copy fits beside the bad one: only the repair shows that the copies of others are good."""
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
-        return set(sizes if self._files.has_room() else await self._files.repairable(sizes))
+        return set(await self._files.repairable(sizes))
 
     def _needless(self, page: list[BadCopy], absent: set[BlobId], view: View) -> list[BadCopy]:
         state = self._access.link.state

@@ -77,13 +77,10 @@ class FakeFiles:
     unnamed: set[BlobId] = field(default_factory=set)
     bad: list[BadCopy] = field(default_factory=list)
     scans: int = 0
-    is_low: bool = False
-
-    def has_room(self) -> bool:
-        return not self.is_low
+    too_large: set[BlobId] = field(default_factory=set)  # for the room that is left
 
     async def repairable(self, sizes: dict[BlobId, int]) -> list[BlobId]:
-        return [*sizes]
+        return [name for name in sizes if name not in self.too_large]
 
     async def bad_copies(self) -> list[BadCopy]:
         return list(self.bad)
@@ -345,14 +342,12 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     assert bed.files.bad == [young]
 
 
-@pytest.mark.parametrize("is_low", [False, True], ids=["with room", "at its reserve"])
-def test_a_bad_copy_stays_until_it_is_replaced(is_low: bool) -> None:
+def test_a_bad_copy_stays_until_it_is_replaced() -> None:
     """P7: of the two that are counted one may be dead, and one have another bad block. At the reserve, without it the blob
     would be missing like any other, and wait for room."""
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
-    bed.files.is_low = is_low
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [copy]
 
@@ -362,11 +357,24 @@ def test_a_bad_copy_stays_until_it_is_replaced(is_low: bool) -> None:
     assert bed.files.bad == []
 
 
+def test_a_bad_copy_gives_way_to_a_repair_that_does_not_fit_beside_it() -> None:
+    """Also above the reserve: else each would wait for the other for ever."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    bed.files.too_large = {copy.blob}
+
+    asyncio.run(bed.upkeep.tidy_quarantine())
+
+    assert bed.files.bad == []
+
+
 def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
     """P7: the catalog still names this node as a holder if its gateway died before the report."""
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
+    bed.files.too_large = {copy.blob}  # so it does not stay for its repair
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [copy]
 
