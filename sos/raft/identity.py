@@ -382,7 +382,8 @@ class DataDirectory:
         if not self._disk.exists(self.part(name)):
             return False
         mark = self._read_mark(name)
-        if name == "blobs" and (mark == old or _is_rotten(mark, old)):
+        is_rotten = _is_rotten(mark, old) or _is_rotten(mark, self._mark())
+        if name == "blobs" and (mark == old or is_rotten):
             return True
         quarantine.put_aside(
             self._disk, self._path, name=returned.quarantine, part=name, why=returned.why

@@ -130,6 +130,17 @@ def test_blobs_are_kept_whose_mark_has_rotted(bit: int) -> None:
     assert disk.exists("/n1/blobs/blob")
 
 
+def test_blobs_are_kept_whose_new_mark_rots_while_the_node_waits() -> None:
+    """P7: its start takes that for a renewal that was cut short, and the mark is far from the old one."""
+    disk, _ = _member()
+    _renew(disk)
+    disk.flip_bit("/n1/blobs/incarnation", 0)
+
+    assert _load(disk).wiped_parts() == ()
+
+    assert disk.exists("/n1/blobs/blob")
+
+
 @pytest.mark.parametrize("damage", ["flip", "lose"])
 def test_an_unreadable_identity_is_renewed_too(damage: str) -> None:
     """Protocols.md 1.2: nobody can tell what it promised, so it is another one, which must not make a cluster."""
