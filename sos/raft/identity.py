@@ -218,9 +218,10 @@ class DataDirectory:
     def take_place(self, *, wall_ms: int) -> None:
         """Make a successor durable, then put the old parts aside. Raises: StartRefused (no space), FatalStop."""
         assert self._waiting is not None
-        returned, latest = self._waiting.returned, self._identity
+        old, returned, latest = self._waiting.old, self._waiting.returned, self._identity
         name = quarantine.quarantine_name(wall_ms, returned.incarnation)
-        returned = replace(returned, quarantine=name)
+        cluster_id = b"" if old is None else _cluster_of(old.formation)
+        returned = replace(returned, quarantine=name, cluster_id=cluster_id)
         self._waiting = None
         failpoints.hit("wipe.before_identity")
         self._write(replace(latest, epoch=0, formation=Empty(returned=returned)))
@@ -321,6 +322,11 @@ class DataDirectory:
         if self._identity.formation == formed:
             return
         assert not isinstance(self._identity.formation, Formed), "formed is never left"
+        if _cluster_of(self._identity.formation) not in (b"", cluster_id):
+            try:  # this one names none of the blobs that were kept, and would sweep them
+                quarantine.mark_only_copies(self._disk, self._path)
+            except OSError as error:
+                raise _io_error(self._path, error) from error
         self._write(replace(self._identity, formation=formed, epoch=epoch))
 
     def begin_part_anew(self, part: str, *, wall_ms: int, why: str) -> None:
@@ -536,6 +542,13 @@ def _was_formed(formation: Formation) -> bool:
     if isinstance(formation, Empty):
         return formation.returned is not None and formation.returned.was_formed
     return isinstance(formation, Formed)
+
+
+def _cluster_of(formation: Formation) -> bytes:
+    """The id of the cluster whose blobs such a node has; empty if there is none, or nobody can tell."""
+    if isinstance(formation, Empty) and formation.returned is not None:
+        return formation.returned.cluster_id
+    return formation.cluster_id if isinstance(formation, Formed) else b""
 
 
 def _io_error(path: str, error: OSError) -> Exception:

@@ -22,12 +22,14 @@ class Returned:
 
     ``was_formed``: a member of a cluster, which it may only join again: were it to form one, all damaged members
     together would begin anew with nothing. ``quarantine``: the name under which the old parts are put aside.
+    ``cluster_id``: whose blobs it has kept; empty if nobody can tell.
     """
 
     incarnation: str
     was_formed: bool
     quarantine: str
     why: str
+    cluster_id: bytes = b""
 
 
 @value()
@@ -106,6 +108,8 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
             document["returned_formed"] = int(returned.was_formed)
             document["quarantine"] = returned.quarantine
             document["why"] = returned.why
+            if returned.cluster_id:
+                document["returned_cluster"] = returned.cluster_id.hex()
     else:
         document["state"] = "formed"
         document["cluster_id"] = formation.cluster_id.hex()
@@ -141,6 +145,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
                 was_formed=bool(document["returned_formed"]),
                 quarantine=document["quarantine"],
                 why=document["why"],
+                cluster_id=bytes.fromhex(document.get("returned_cluster", "")),
             )
         )
     if document["state"] != "empty":

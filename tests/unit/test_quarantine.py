@@ -162,6 +162,41 @@ def test_an_unreadable_identity_is_renewed_too(damage: str) -> None:
     assert disk.exists("/n1/blobs/blob")
 
 
+@pytest.mark.parametrize("renewals", [1, 2])
+@pytest.mark.parametrize("cluster", [CLUSTER, bytes(16)], ids=["its own", "another"])
+def test_another_cluster_does_not_sweep_the_blobs_that_were_kept(
+    cluster: bytes, renewals: int
+) -> None:
+    """P7: after a wrong `--join` no catalog names them, and they may be the last copies. So at every power cut."""
+    disk, _ = _member()
+    for at in range(renewals):
+        _renew(disk, first=0xA0 + at)
+    emptied, points = _load(disk), []
+    disk.on_change = lambda: points.append(disk.clone())
+
+    emptied.write_formed(cluster_id=cluster, record=b"r")
+
+    states = [state for point in points for state in point.power_loss_states()]
+    kept = {quarantine.has_only_copy(state, "/n1") for state in states if _load(state).is_formed}
+    assert kept == {cluster != CLUSTER}
+
+
+def test_a_successor_remembers_the_cluster_of_an_identity_that_was_made_again() -> None:
+    """A kill while it takes its place leaves it empty, and free to join anybody."""
+    disk, old = _member()
+    disk.flip_bit("/n1/identity", 80)
+    successor = DataDirectory.successor(disk, "/n1", name="n1", ids=_Other(0xA0), why="damage")
+    successor.take_after(old.identity)
+    points: list[SimDisk] = []
+    disk.on_change = lambda: points.append(disk.clone())
+    successor.take_place(wall_ms=WALL_MS)
+    killed = next(point for point in points if point.exists("/n1/quarantine"))
+
+    _load(killed).write_formed(cluster_id=bytes(16), record=b"r")
+
+    assert quarantine.has_only_copy(killed, "/n1")
+
+
 def test_two_are_kept_in_quarantine() -> None:
     """It is bounded, once the node is a member again; what may be the only copy stays."""
     disk, _ = _member()
