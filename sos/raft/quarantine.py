@@ -2,7 +2,8 @@
 
     DIR/damaged                              left before the process ends: the next start takes it as damage
     DIR/quarantine/<time>-<incarnation>/     the parts that the old incarnation left, and in ``why`` what was found
-                                             and ``only-copy``, empty, if ``why`` begins so: either may rot
+                                             and ``only-copy``, empty, if ``why`` begins so: either may rot;
+                                             in ``earlier`` the names of those that were there: a clock may be set back
 
 Nothing in quarantine is ever read again by a node; the newest two are kept for a person to look at.
 """
@@ -10,6 +11,7 @@ Nothing in quarantine is ever read again by a node; the newest two are kept for 
 from __future__ import annotations
 
 import os
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -32,6 +34,7 @@ WHY_NAME: Final = "why"
 KEPT: Final = 2
 ONLY_COPY: Final = "the only copy"  # begins the reason of what a node never deletes
 _ONLY_COPY_NAME: Final = "only-copy"
+_EARLIER_NAME: Final = "earlier"
 KEPT_WORDS: Final = "has what this node had before"  # in what status warns of
 _VERSION: Final = 1
 _MOMENT: Final = "%Y%m%dT%H%M%SZ"
@@ -105,6 +108,8 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
     if not disk.exists(os.path.join(directory, WHY_NAME)):
         if why.startswith(ONLY_COPY):
             write_file(disk, directory, _ONLY_COPY_NAME, b"")
+        if earlier := [os.fsencode(one) for one in disk.listing(quarantine) if one != name]:
+            write_file(disk, directory, _EARLIER_NAME, b"\n".join(earlier))
         write_file(disk, directory, WHY_NAME, f"{why}\n".encode())
     target = os.path.join(directory, part)
     if disk.exists(target):
@@ -115,7 +120,7 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
 
 
 def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
-    """What lies in quarantine, oldest first. Raises: OSError."""
+    """What lies in quarantine, by name. Raises: OSError."""
     quarantine = os.path.join(path, QUARANTINE_NAME)
     try:  # not ``exists``: that says no, too, of an inode that has rotted
         names = disk.listing(quarantine)
@@ -170,7 +175,21 @@ def made_by(aside: PutAside) -> str:
 
 def drop_oldest(disk: Disk, path: str) -> None:
     """Keep the newest two, for a node that is a member again: what lies there longer was healed. Raises: OSError."""
-    asides = [one for one in list_aside(disk, path) if not one.is_only_copy]
-    for aside in asides[:-KEPT]:
-        remove_content(disk, aside.path)
-        disk.rmdir(aside.path)
+    asides = [one for one in list_aside(disk, path) if _may_go(disk, one)]
+    later = Counter(name for one in asides for name in _earlier(disk, one))
+    for aside in asides:
+        if later[os.path.basename(aside.path)] >= KEPT:
+            remove_content(disk, aside.path)
+            disk.rmdir(aside.path)
+
+
+def _may_go(disk: Disk, aside: PutAside) -> bool:
+    """Not with blobs, which may be the last copies although the node was healed; nor what a person renamed."""
+    if aside.is_only_copy or made_ms(aside) is None:
+        return False
+    return "blobs" not in disk.listing(aside.path)
+
+
+def _earlier(disk: Disk, aside: PutAside) -> list[str]:
+    """The names that were in quarantine when it was made; none if the release before made it."""
+    return os.fsdecode(read_file(disk, os.path.join(aside.path, _EARLIER_NAME)) or b"").splitlines()

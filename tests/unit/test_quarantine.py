@@ -212,6 +212,37 @@ def test_two_are_kept_in_quarantine() -> None:
     assert kept == [names[0], *names[-2:]]
 
 
+def test_the_newest_two_are_kept_though_the_clock_was_set_back() -> None:
+    """Their names say that they are the oldest."""
+    disk, _ = _member()
+    incarnations = [
+        _renew(disk, first=0xA0 + at, wall_ms=WALL_MS - 5000 * at).identity.incarnation
+        for at in range(4)
+    ]
+
+    quarantine.drop_oldest(disk, "/n1")
+
+    kept = {quarantine.made_by(aside) for aside in quarantine.list_aside(disk, "/n1")}
+    assert kept == set(incarnations[1:3])
+
+
+def test_a_quarantine_with_blobs_or_with_a_name_that_a_person_gave_stays() -> None:
+    """P7: the cluster admits a node whatever blobs are lost, and nothing brings those back from there."""
+    disk, _ = _member()
+    disk.lose_file("/n1/blobs/incarnation")
+    _renew(disk)
+    (with_blobs,) = quarantine.list_aside(disk, "/n1")
+    disk.mkdir("/n1/quarantine/mine")
+    for at in range(1, 4):
+        _renew(disk, first=0xA0 + at, wall_ms=WALL_MS + 5000 * at)
+
+    quarantine.drop_oldest(disk, "/n1")
+
+    assert disk.exists(f"{with_blobs.path}/blobs/blob")
+    assert disk.exists("/n1/quarantine/mine")
+    assert len(quarantine.list_aside(disk, "/n1")) == 4
+
+
 @pytest.mark.parametrize("lost", ["a bit of why", "why", "only-copy"])
 def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
     """Else one flipped bit hands its catalog to ``drop_oldest``, and its blobs to the sweep."""
