@@ -126,6 +126,8 @@ def remove_unpromised(opened: OpenDirectory, path: str) -> None:
     """
     if not opened.is_new or not isinstance(opened.directory.identity.formation, Empty):
         return
+    if any(map(opened.directory.has_content, PARTS)):  # a person put it there meanwhile
+        return
     for part in PARTS:
         shutil.rmtree(opened.directory.part(part), ignore_errors=True)
     for name in (BOOTS_NAME, IDENTITY_NAME, SOCKET_NAME, LOCK_NAME):

@@ -249,6 +249,12 @@ class DataDirectory:
         expected = self._mark()
         return tuple(name for name in PARTS if self._read_mark(name) != expected)
 
+    def has_content(self, name: str) -> bool:
+        """Whether more than a mark lies in this part. Raises: OSError."""
+        part = self.part(name)
+        names = self._disk.listing(part) if self._disk.exists(part) else []
+        return any(not one.startswith(MARK_NAME) for one in names)
+
     def rotten_marks(self) -> list[str]:
         """Paths of marks that are there and name no other incarnation: none at all, or this one but for one digit."""
         own, found = self._mark(), []
@@ -398,12 +404,10 @@ class DataDirectory:
 
     def _refuse_content(self, name: str) -> None:
         """A start that was cut short leaves half a mark at most; more is what a person put there. Raises: StartRefused."""
-        part = self.part(name)
-        names = self._disk.listing(part) if self._disk.exists(part) else []
-        if any(not one.startswith(MARK_NAME) for one in names):
+        if self.has_content(name):
             raise StartRefused(
-                f"{part} is not empty, and not marked as that of {self._identity.node}, which is an empty node: move it "
-                "away. To start an old directory, put all of it in this place, with its `identity`"
+                f"{self.part(name)} is not empty, and not marked as that of {self._identity.node}, which is an empty node: "
+                "move it away. To start an old directory, put all of it in this place, with its `identity`"
             )
 
     def _empty_part(self, name: str) -> None:

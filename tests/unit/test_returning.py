@@ -22,6 +22,7 @@ from sos.core.returning import (
     take_place,
     warnings,
 )
+from sos.core.start import open_directory, remove_unpromised
 from sos.disk import SystemDisk, SystemFile
 from sos.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, EXIT_SHORT, FatalStop, StartRefused
 from sos.launcher import SystemLauncher
@@ -355,6 +356,20 @@ def test_the_supervisor_starts_a_noted_node_once(
     reviver.on_dead(node)
     assert (len(starts), ends[3:]) == (2, [EXIT_SHORT])
     assert capsys.readouterr().err.count("twice within a minute") == 2
+
+
+@pytest.mark.parametrize("is_filled", [False, True], ids=["as it was made", "filled meanwhile"])
+def test_a_refused_first_start_removes_only_what_it_made(tmp_path: Path, is_filled: bool) -> None:
+    """P16: it may wait for days before it is refused, and a person move the blobs of the old disk here."""
+    opened = open_directory(_config(tmp_path), disk=DISK, ids=SystemIds(), clock=ManualClock())
+    moved = tmp_path / "blobs" / "last-copy"
+    if is_filled:
+        moved.touch()
+
+    remove_unpromised(opened, str(tmp_path))
+
+    opened.lock.close()
+    assert moved.exists() if is_filled else not os.listdir(tmp_path)
 
 
 def _asides(path: Path) -> list[str]:
