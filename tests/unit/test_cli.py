@@ -385,19 +385,25 @@ class _Admin:
         self.server.server_close()
 
 
+def _followed(answers: list[dict[str, Any]], *, busy_s: float = 0.0) -> list[dict[str, Any]]:
+    """The last rows of the scrub "r" at a node that gives these answers."""
+    admin = _Admin("n1", answers)
+    admin.busy_s = busy_s
+    try:
+        return _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+    finally:
+        admin.close()
+
+
 def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It knows no cluster at first, and then nothing of the others, which go on."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
-    admin = _Admin(
-        "n1", [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
-    )
-    try:
-        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
-    finally:
-        admin.close()
+    assert _followed(
+        [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
+    ) == [done]
 
 
 @pytest.mark.parametrize("passed_on", ["r", "later"])
@@ -409,11 +415,7 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
     monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
     anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
     done = anew | {"request": passed_on}
-    admin = _Admin("n1", [{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
-    try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
-    finally:
-        admin.close()
+    rows = _followed([{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
 
     assert len(rows) == 1
     assert _problems(rows, "r") == []
@@ -425,12 +427,7 @@ def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.M
     monkeypatch.setattr("sos.cli.scrub._QUIET_S", 0.01)
     monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 2.0)
     done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
-    admin = _Admin("n1", [{"nodes": [done]}])
-    admin.busy_s = 0.1
-    try:
-        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
-    finally:
-        admin.close()
+    assert _followed([{"nodes": [done]}], busy_s=0.1) == [done]
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -450,11 +447,7 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = done | {"name": "n2", "is_done": False}
-    admin = _Admin("n1", [{"nodes": [done, begun]}, {"nodes": [done]}])
-    try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
-    finally:
-        admin.close()
+    rows = _followed([{"nodes": [done, begun]}, {"nodes": [done]}])
 
     (problem,) = _problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
@@ -466,13 +459,7 @@ def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
     """It heard the request while it held nothing, and the command ended with 0."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
-    admin = _Admin(
-        "n1", [{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}]
-    )
-    try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
-    finally:
-        admin.close()
+    rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
 
     (problem,) = _problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
@@ -483,11 +470,7 @@ def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.Mo
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
     first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
-    admin = _Admin("n1", [{"nodes": [row]} for row in (begun, first, done)])
-    try:
-        assert _follow(Console(file=io.StringIO()), admin.admin, "r", "secret") == [done]
-    finally:
-        admin.close()
+    assert _followed([{"nodes": [row]} for row in (begun, first, done)]) == [done]
 
 
 def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
@@ -498,11 +481,7 @@ def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
     done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
     after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
-    admin = _Admin("n1", [{"nodes": [done, *begun]}, after])
-    try:
-        rows = _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
-    finally:
-        admin.close()
+    rows = _followed([{"nodes": [done, *begun]}, after])
 
     (problem,) = _problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
