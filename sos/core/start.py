@@ -126,7 +126,10 @@ def remove_unpromised(opened: OpenDirectory, path: str) -> None:
     """
     if not opened.is_new or not isinstance(opened.directory.identity.formation, Empty):
         return
-    if any(map(opened.directory.has_content, PARTS)):  # a person put it there meanwhile
+    try:
+        if any(map(opened.directory.has_content, PARTS)):  # a person put it there meanwhile
+            return
+    except OSError:  # nobody can tell, and the reason of the refusal has yet to be told
         return
     for part in PARTS:
         shutil.rmtree(opened.directory.part(part), ignore_errors=True)

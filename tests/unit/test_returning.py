@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Set
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -370,6 +371,18 @@ def test_a_refused_first_start_removes_only_what_it_made(tmp_path: Path, is_fill
 
     opened.lock.close()
     assert moved.exists() if is_filled else not os.listdir(tmp_path)
+
+
+def test_a_refused_first_start_leaves_what_it_cannot_look_at(tmp_path: Path) -> None:
+    """As without descriptors: the reason of the refusal is told, and no traceback."""
+    opened = open_directory(_config(tmp_path), disk=DISK, ids=SystemIds(), clock=ManualClock())
+    (tmp_path / "blobs").rename(tmp_path / "elsewhere")
+    (tmp_path / "blobs").touch()
+
+    with closing(opened.lock):
+        remove_unpromised(opened, str(tmp_path))
+
+    assert (tmp_path / "identity").exists()
 
 
 def _asides(path: Path) -> list[str]:
