@@ -200,4 +200,4 @@ class MajorityForgot(FatalStop):
 
 def without_advice(why: str) -> str:
     """What was found, where `REJOIN_ADVICE` is not what a person has to do."""
-    return why.removesuffix(f": {REJOIN_ADVICE}")
+    return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")

@@ -18,12 +18,12 @@ from sos.child import child_command
 from sos.disk_errors import shut_out_of
 from sos.errors import (
     DAMAGE_NOTE_NAME,
-    REJOIN_ADVICE,
     FatalStop,
     MadeByNewer,
     SosError,
     StartRefused,
     is_shortage,
+    without_advice,
 )
 from sos.raft import quarantine
 from sos.raft.boots import BOOTS_NAME, decode_boots
@@ -207,7 +207,7 @@ class _Verification:
             found = read_identity(disk, str(self._path))
         except (StartRefused, FatalStop) as error:
             _check_tells_of_damage(error)
-            self._damage("identity", "identity", _short(error))
+            self._damage("identity", "identity", without_advice(str(error)))
             self._note("identity", "identity", "without it, journal and catalog were not read")
             return None
         if found is None:
@@ -279,7 +279,7 @@ class _Verification:
             )
         except (StartRefused, FatalStop) as error:
             _check_tells_of_damage(error)
-            self._damage("journal", "journal", _short(error))
+            self._damage("journal", "journal", without_advice(str(error)))
             return None
         facts = self._report.facts
         facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
@@ -349,8 +349,3 @@ class _Verification:
                 self._damage("journal", "journal", f"{what}: an older copy, or it lost its end")
         elif applied > max(journal.last_index, 1):
             self._note("journal", "journal", f"{what}: a start after a snapshot sets it right")
-
-
-def _short(error: Exception) -> str:
-    """What was found, without the advice to whoever starts a node."""
-    return str(error).replace(REJOIN_ADVICE, "").rstrip(" :;")
