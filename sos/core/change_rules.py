@@ -366,7 +366,7 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
     removal = _judge_removal(change, situation)
     is_healing = comes_back(change.name, situation)
     if member_of(situation, change.name) is None and not is_healing:
-        is_new_in = member_of(situation, change.new) is not None
+        is_new_in = member_of(situation, change.new) or comes_back(change.new, situation)
         if removal.answer.state is ChangeState.REFUSED or not is_new_in:
             return _refused(_unknown(change.name, situation))
     old, new = member_of(situation, change.name), member_of(situation, change.new)

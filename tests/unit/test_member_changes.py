@@ -637,6 +637,19 @@ def test_who_heals_is_not_counted_off_twice_by_its_replacement() -> None:
     assert "there will be 3 members" in judge(_replace("n3", "n4"), healing).answer.step
 
 
+def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
+    """The old one has just gone, and the new one is between its two entries: nothing is wrong with the command."""
+    removals = (
+        Removal(node=_node("n3"), leaving=True),
+        Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),
+    )
+    healing = _situation("n1", "n2", removals=removals, **_newcomer("n4"))
+    assert _proposed(_replace("n3", "n4"), healing) == _list("n1", "n2", "n4")
+    down = judge(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
+    assert (down.needs_person, "waiting for n4" in down.step) == (True, True)
+    assert judge(_replace("n9", "n4"), healing).answer.state is ChangeState.REFUSED
+
+
 def test_a_name_that_never_was_is_not_replaced() -> None:
     """A slip of the pen must not read as done while the member that was meant stays."""
     situation = _situation("n1", "n2", "n3", "n4")
