@@ -35,7 +35,6 @@ tests:
       - {series: 'sos_member_reachable{member="n2"}', values: 0x20}
       - {series: 'sos_member_in_sync{member="n2"}', values: 0x20}
       - {series: 'sos_unreachable_blobs{process="core"}', values: 7x20}
-      - {series: 'sos_damaged_blobs{process="core"}', values: 0x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 16m

@@ -74,8 +74,8 @@ groups:
           summary: "{{ $labels.instance }} finds replicas of its own bad or missing again and again"
           action: "They are made again, but its disk may be dying: see dmesg and SMART; docs/operations.md, Damage."
       - alert: SosUnreachableBlobs
-        # Those that are damaged on all members are unreachable, too.
-        expr: max(sos_unreachable_blobs{process="core"}) - max(sos_damaged_blobs{process="core"}) > 0 and on() min(sos_member_reachable) == 0
+        # Those that are damaged on all members are unreachable, too; they have no sample until a gateway has looked.
+        expr: max(sos_unreachable_blobs{process="core"}) - (max(sos_damaged_blobs{process="core"}) or vector(0)) > 0 and on() min(sos_member_reachable) == 0
         for: 1m
         labels: {severity: page}
         annotations:

@@ -83,7 +83,7 @@ class CoreMetrics:
                 if kept[0] != self._count:  # one table for all columns of a scrape
                     # Of two incarnations of a name the one that is a member counts: a series is written once.
                     rows = sorted(leaders_rows(member) or [], key=lambda row: bool(row["voter"]))
-                    by_name = {row["name"]: row | _left(row) for row in rows}
+                    by_name = {row["name"]: row | _left(row) | _unheard(row) for row in rows}
                     kept = (self._count, list(by_name.values()))
                 told = [(r["name"], r.get(field)) for r in kept[1]]  # an older leader tells less
                 return [((name,), float(value)) for name, value in told if value is not None]
@@ -105,17 +105,27 @@ class CoreMetrics:
         column("sos_member_disk_free_bytes", "free_bytes", "Free bytes of its data disk")
 
     def _observe_risk(self, member: Member) -> None:
-        """As the leader counts them; no sample while nobody knows."""
+        """No sample while it is not known."""
 
-        def count(field: str, help_text: str) -> None:
+        def count(name: str, help_text: str, known: Callable[[], int | None]) -> None:
             def read() -> Iterable[tuple[tuple[str, ...], float]]:
-                blobs = getattr(leaders_risk(member), field)
+                blobs = known()
                 return [] if blobs is None else [((), float(blobs))]
 
-            self._metrics.gauges(f"sos_{field}", help_text, (), read)
+            self._metrics.gauges(name, help_text, (), read)
 
-        count("blobs_at_risk", "Blobs with fewer copies within reach than a write quorum")
-        count("unreachable_blobs", "Blobs of which no member within reach has a copy")
+        count(
+            "sos_blobs_at_risk", "Blobs with fewer copies within reach than a write quorum",
+            lambda: leaders_risk(member).blobs_at_risk,
+        )  # fmt: skip
+        count(
+            "sos_unreachable_blobs", "Blobs of which no member within reach has a copy",
+            lambda: leaders_risk(member).unreachable_blobs,
+        )  # fmt: skip
+        count(
+            "sos_damaged_blobs", "Blobs of which no member has a good copy",
+            lambda: member.scrubs.damaged_blobs,
+        )  # fmt: skip
 
     def _observe_storage(self, member: Member) -> None:
         gauge, disk = self._metrics.gauge, member.disk
@@ -138,10 +148,6 @@ class CoreMetrics:
         syncs = self._metrics.histogram("sos_journal_sync_seconds", "Syncs of journal and vote")
         member.sync_times.observe = syncs.observe
         gauge("sos_journal_last_sync_seconds", "The last of them", lambda: member.sync_times.last_s)
-        gauge(
-            "sos_damaged_blobs", "Blobs of which no member has a good copy",
-            lambda: member.scrubs.damaged_blobs or 0,
-        )  # fmt: skip
         gauge("sos_catalog_buckets", "Buckets", counter_of("bucket_count"))
         gauge("sos_catalog_objects", "Objects", counter_of("object_count"))
         gauge("sos_catalog_object_bytes", "Bytes of all objects", counter_of("size_bytes"))
@@ -207,6 +213,11 @@ def _left(row: dict[str, Any]) -> dict[str, int]:
     return {
         f"{what}_left": now[f"{what}_total"] - now[f"{what}_done"] for what in ("blobs", "bytes")
     }
+
+
+def _unheard(row: dict[str, Any]) -> dict[str, None]:
+    """The table says false of a disk that the leader knows nothing of."""
+    return dict.fromkeys(("disk_low", "disk_full")) if row.get("free_bytes") is None else {}
 
 
 def _file_bytes(directory: Path) -> float:

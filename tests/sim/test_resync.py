@@ -101,6 +101,27 @@ def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
     assert float(left) == resync["bytes_total"] - resync["bytes_done"]
 
 
+def test_what_is_not_known_has_no_sample(run: Run) -> None:
+    """A 0 would say that no blob is damaged, and that the disk of a member which is away has room."""
+    cluster, (leader, away, _) = run.cluster, run.roles()
+    cluster.retire(away)
+    cluster.world.run_for(4.0)
+    assert leader.member is not None
+    assert leader.core is not None
+    metrics = CoreMetrics()
+    metrics.observe(leader.member, list)
+    leader.member.scrubs._values = {}  # as before a gateway has looked
+
+    scrape = leader.core.loop.create_task(metrics.scrape(()))
+    run.until(scrape.done)
+
+    page = scrape.result().decode()
+    assert "\nsos_damaged_blobs{" not in page
+    for name in ("disk_low", "disk_full"):
+        told = re.findall(rf'\nsos_member_{name}{{.*member="(\w+)"', page)
+        assert sorted(told) == sorted(cluster.machines), name
+
+
 def test_small_copies_share_the_syncs_of_their_directories(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
