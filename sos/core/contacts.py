@@ -26,6 +26,7 @@ from sos.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityForgot, Rem
 from sos.limits import LEADER_SILENT_S_MAX
 from sos.link.protocol import MemberState
 from sos.raft.handshake import RefusalCode
+from sos.raft.links import LinkStatus
 from sos.raft.members import Member
 from sos.raft.node import RaftNode
 from sos.raft.transport import NodeTransport
@@ -42,6 +43,16 @@ _HOPELESS: Final = frozenset(
         RefusalCode.SELF,
         RefusalCode.SAME_NAME,
         RefusalCode.DUPLICATE_IDENTITY,
+        RefusalCode.NOT_A_NODE,
+    }
+)
+# Nothing answers at an address, or somebody else does.
+_NOT_THERE: Final = frozenset(
+    {
+        None,
+        RefusalCode.OTHER_CLUSTER,
+        RefusalCode.OTHER_NAME,
+        RefusalCode.SELF,
         RefusalCode.NOT_A_NODE,
     }
 )
@@ -85,6 +96,7 @@ class Contacts:
         self._peers = peers
         self.old_disk = OldDisk(config.node.name, clock)
         self._dialed: dict[str, str] = {}
+        self._missed: dict[str, LinkStatus] = {}  # the last failure at a member's listed address
 
     @property
     def is_listed(self) -> bool:
@@ -252,7 +264,21 @@ class Contacts:
         return {node: now - since for node, since in self._away_since.items()}
 
     # --- dialing ----------------------------------------------------------------------------------
+    def as_listed(self, link: LinkStatus) -> LinkStatus:
+        """A member that is at neither of its two addresses is missed at that of the list, whichever is dialed now."""
+        if link.connected or link.refusal not in _NOT_THERE:
+            return link
+        return self._missed.get(link.name, link)
+
     def _dial(self) -> None:
+        listed = {member.name: member.address for member in self._known_members()}
+        links = self._transport.status()
+        away = {link.name for link in links if not link.connected}
+        self._missed = {
+            link.name: link
+            for link in (*self._missed.values(), *links)
+            if link.name in away and link.trouble and link.address == listed.get(link.name)
+        }
         self._dialed = self._addresses()
         self._transport.set_peers(self._dialed)
 

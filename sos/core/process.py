@@ -443,6 +443,8 @@ class CoreProcess:
         told = (
             status() if member is None else status(lambda peer: member.peers.clock_ms(NodeId(peer)))
         )
+        if member is not None:
+            told = tuple(map(member.contacts.as_listed, told))
         links = [link for link in told if link.trouble is not None]
         if self._member is not None and self._member.contacts.is_listed:
             # A member looks for members: at an address of `--join` there may have been one that was removed.

@@ -446,6 +446,21 @@ def test_a_member_moves(run: Run, is_told_first: bool) -> None:
     assert moving.node_id == before
 
 
+def test_a_member_that_moved_and_is_down_is_missed_where_the_list_has_it(run: Run) -> None:
+    """Its old address in the seed list is dialed in turn, and nobody is to look for it there."""
+    cluster, (leader, moving, _) = run.cluster, run.roles()
+    cluster.retire(moving)
+    cluster.world.run_for(3.0)
+    _carry_out(run, {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"})
+    cluster.world.run_for(6.0)
+    assert leader.core is not None
+
+    for _ in range(12):
+        cluster.world.run_for(0.5)
+        places = [told.partition(": ")[0] for told in leader.core._link_troubles()]
+        assert places == [f"{moving.name} at 10.0.9.9:9300"]
+
+
 @pytest.mark.parametrize("victim", ["leader", "other"])
 def test_a_move_goes_on_whoever_loses_power(run: Run, victim: str) -> None:
     """Its entry is appended and not committed; the command is repeated."""
