@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 
 import click
@@ -14,8 +16,16 @@ from sos.config import parse_address
 from sos.core.recovery import Plan, Survey
 from sos.core.recovery import recover as recover_directory
 from sos.disk import OwnersDisk
-from sos.limits import PEER_CONNECT_S_MAX
+from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.raft.epochs import count_of
+
+
+class _Heard(Enum):
+    """What is at a member's address."""
+
+    NOBODY = auto()
+    SILENCE = auto()
+    ANSWER = auto()
 
 
 @click.command()
@@ -82,10 +92,16 @@ def recover(
 def _refuse_living(survey: Survey, plan: Plan) -> None:
     """A running member would end, or go on as a cluster of its own. Raises: CommandFailed."""
     with ThreadPoolExecutor() as pool:
-        answers = list(pool.map(_answers, [member.address for member in plan.idle]))
-    living = [
-        f"{one.name} at {one.address}" for one, does in zip(plan.idle, answers, strict=True) if does
-    ]
+        heard = {
+            f"{one.name} at {one.address}": pool.submit(_knock, one.address) for one in plan.idle
+        }
+    living = [who for who, what in heard.items() if what.result() is _Heard.ANSWER]
+    silent = [who for who, what in heard.items() if what.result() is _Heard.SILENCE]
+    if silent and not living:
+        fail(
+            f"{', '.join(silent)} takes connections and does not answer: a process that is paused, hangs or is starting, and may go "
+            "on with its data. Let it go on, and see `sos status` there; or end it, then repeat this; `--force` if that is no node of SOS"
+        )
     if living and survey.knows_more:
         fail(
             f"{', '.join(living)} answers: the cluster went on without what only this directory has, and would end when it hears "
@@ -105,13 +121,21 @@ def _refuse_living(survey: Survey, plan: Plan) -> None:
         )
 
 
-def _answers(address: str) -> bool:
+def _knock(address: str) -> _Heard:
+    """The kernel takes a connection also for a process that stands still; only one that runs closes it in turn."""
     place = parse_address(address)
     try:
-        with socket.create_connection((place.host, place.port), timeout=PEER_CONNECT_S_MAX):
-            return True
+        connection = socket.create_connection((place.host, place.port), timeout=PEER_CONNECT_S_MAX)
     except OSError:
-        return False
+        return _Heard.NOBODY
+    with connection, suppress(OSError):  # a reset is an answer, too
+        connection.settimeout(PEER_DEAD_S)
+        connection.shutdown(socket.SHUT_WR)
+        try:
+            connection.recv(1)
+        except TimeoutError:
+            return _Heard.SILENCE
+    return _Heard.ANSWER
 
 
 def _picture(survey: Survey, plan: Plan) -> list[str]:

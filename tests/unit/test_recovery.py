@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import replace
 
 import pytest
 
 from sos.catalog.codec import decode_member_list
 from sos.catalog.model import NodeId
+from sos.cli import recover
+from sos.cli.options import CommandFailed
 from sos.cli.recover import next_steps
 from sos.core.recovery import Survey, plan
 from sos.core.salvage import Salvage, Use
@@ -44,6 +47,17 @@ def test_the_survivors_go_on_in_a_new_epoch() -> None:
     assert (made.may_lose, made.is_done) == (False, False)
     assert made.survivors.epoch == next_epoch(0, [E.node, A.node, C.node])
     assert plan(_survey(), ["a", "b"]).may_lose
+
+
+def test_a_member_that_stands_still_is_not_said_to_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel takes connections for a paused process. That one may go on, so the command refuses all the same."""
+    monkeypatch.setattr(recover, "PEER_DEAD_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as still:
+        paused = replace(B, address=f"127.0.0.1:{still.getsockname()[1]}")
+        survey = _survey(MemberList(members=(A, paused)))
+
+        with pytest.raises(CommandFailed, match=f"b at {paused.address} .* does not answer"):
+            recover._refuse_living(survey, plan(survey, ["a"]))
 
 
 def test_whoever_is_given_another_list_is_in_another_epoch() -> None:
