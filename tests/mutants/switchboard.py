@@ -223,7 +223,7 @@ MUTANTS: Final = (
     _mutant(
         "M13",
         "a gateway reads before its view reached the barrier's index",
-        "P2 P8",
+        "P2 P6 P8",
         "catalog/reader.py",
         "if self._generation >= generation and view.applied_index >= index:",
         "if self._generation >= generation:",

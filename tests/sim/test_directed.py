@@ -192,13 +192,14 @@ def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
     """Scenario 11; P1, P22: the catalog's last commit may be taken back, and the log still reaches what is left."""
     machine, world = run.machine, run.cluster.world
     run.cluster.streams.delay_s = (0.0001, 0.0002)
-    for _ in range(4):  # each time it is drawn whether that commit stays
+    for _ in range(2):
         for number in range(8):  # so quickly that one commit takes more entries than the log keeps
             run.cluster.call(partial(_put, body_of(number, 9_000)), run.cluster.serving()[0])
             world.run_for(0.003)
         world.run_for(4.0)
 
         machine.kill(power=True)
+        machine.catalog.take_back()
 
         world.run_for(1.0)
         is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]

@@ -64,7 +64,12 @@ class NodeCatalog:
 
     def lose_power(self, random: Random) -> None:
         """After ``core_died``: the last commit may be taken back."""
-        if self._meta is None or random.random() < 0.5:
+        if self._meta is not None and random.random() >= 0.5:
+            self.take_back()
+
+    def take_back(self) -> None:
+        """After ``core_died``: the last commit is undone, unless it was synced."""
+        if self._meta is None:
             return
         path, offset, before = self._meta
         if not path.exists():  # the core died between a new generation and its first commit
