@@ -87,6 +87,7 @@ class Situation:
     level: int = FIRST  # what a newcomer must apply (``sos.levels``)
     disk_low: frozenset[NodeId] = frozenset()  # they take no blob
     disk_full: frozenset[NodeId] = frozenset()  # they take no log entry either
+    clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)  # of members that told theirs
     look: Look = field(default_factory=Look)
 
     def can_commit(self, members: MemberList) -> bool:

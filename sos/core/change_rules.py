@@ -22,6 +22,7 @@ from sos.core.admission import (
     let_in,
 )
 from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
+from sos.core.clocks import unchecked_clocks
 from sos.core.newcomers import Newcomer
 from sos.core.places import move_advice, moved
 from sos.raft.members import Member, MemberList
@@ -155,6 +156,12 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
         return _refused(f"without {name} no majority would work: {obstacle}")
     if obstacle is not None:
         return _working(f"{name} is leaving; {obstacle}")
+    if ahead := unchecked_clocks(situation.clocks_ms, situation.members, rest):
+        text = (
+            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of {name}: without {name}, lifecycle "
+            "rules and locks would go by it; set the one that is wrong"
+        )
+        return _working(text, Wait(reason=text)) if member.leaving else _refused(text)
     healing = [
         one.name
         for one in situation.newcomers.values()

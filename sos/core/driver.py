@@ -162,6 +162,7 @@ class MemberDriver:
             level=self._level(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
+            clocks_ms=self._peers.clocks_ms(raft.members),
             look=self._last_look.state(self._changes.leaver, raft.members),
         )
 

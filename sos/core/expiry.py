@@ -6,27 +6,14 @@ members have passed. Nothing is kept here that the next leader would need.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable
 from typing import Any, Final
 
 from sos.clock import Clock
 from sos.core.catchup import CancelJob, StartJob
-from sos.limits import CLOCK_SKEW_S_MAX
 from sos.telemetry import log
 
 _RETRY_S: Final = 30.0
-
-
-def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:
-    """The latest time that ``majority`` of these clocks have reached; None if there are fewer."""
-    latest = sorted(clocks_ms, reverse=True)
-    return latest[majority - 1] if len(latest) >= majority else None
-
-
-def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
-    """Whether half of these clocks, or more, are far from ``own_ms`` (decision 107)."""
-    far = sum(abs(ms - own_ms) > CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
-    return far > 0 and 2 * far >= len(clocks_ms)
 
 
 class Expiry:

@@ -16,6 +16,7 @@ from sos.clock import Clock
 from sos.core.handover import DiskReport
 from sos.core.messages import LogEnd, NodeReport
 from sos.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
+from sos.raft.members import MemberList
 from sos.raft.quarantine import ONLY_COPY
 
 REPORT_S: Final = 0.5
@@ -149,6 +150,11 @@ class Peers:
         at, wall_ms = self._clocks.get(peer, (0.0, 0))
         passed_s = self._clock.monotonic() - at
         return wall_ms + int(passed_s * 1000) if wall_ms and passed_s <= _FRESH_S else None
+
+    def clocks_ms(self, members: MemberList) -> dict[NodeId, int]:
+        """``clock_ms`` of those for which it is known."""
+        nodes = (NodeId(member.node) for member in members.members)
+        return {node: ms for node in nodes if (ms := self.clock_ms(node)) is not None}
 
     def _fresh(self, peer: NodeId, seconds: float) -> _Heard | None:
         heard = self._heard.get(peer)

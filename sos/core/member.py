@@ -24,11 +24,12 @@ from sos.core.barriers import Barriers
 from sos.core.catchup import CatchUp
 from sos.core.change_requests import ChangeRequests
 from sos.core.changes import Changes
+from sos.core.clocks import is_clock_off, time_of_majority
 from sos.core.compaction import Compaction
 from sos.core.contacts import Contacts
 from sos.core.disk_watch import DiskWatch
 from sos.core.driver import MemberDriver
-from sos.core.expiry import Expiry, is_clock_off, time_of_majority
+from sos.core.expiry import Expiry
 from sos.core.gossip import REPORT_S, Backlog, Peers
 from sos.core.holders import HolderReports
 from sos.core.inbox import Inbox
@@ -552,8 +553,7 @@ class Member:
 
     def _clocks_ms(self) -> list[int]:
         """Of the members that told theirs a moment ago, this one among them."""
-        clocks = (self.peers.clock_ms(NodeId(row.node)) for row in self.raft.members.members)
-        return [ms for ms in clocks if ms is not None]
+        return list(self.peers.clocks_ms(self.raft.members).values())
 
     def compare_clocks(self, own_ms: int) -> None:
         """The gateways learn it with the next state. Who hears no majority stays with what it knew: its writes only wait."""

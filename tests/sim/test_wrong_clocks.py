@@ -30,3 +30,21 @@ def test_a_clock_stays_wrong_while_nobody_is_heard(run: Run) -> None:
     run.cluster.world.run_for(10.0)
 
     assert _is_told_off(late)
+
+
+def test_a_clock_that_is_ahead_is_not_left_alone(run: Run) -> None:
+    """Only the other clock keeps it from letting go of what lifecycle rules and locks still hold."""
+    leader, other, early = run.roles()
+    early.set_wall_clock(_MONTH_MS)
+    run.until(lambda: _is_told_off(early))
+    assert run.cluster.change({"action": "remove", "name": other.name})["state"] == "done"
+    run.cluster.retire(other)
+    removal = {"action": "remove", "name": leader.name}
+
+    said = run.cluster.change(removal)
+
+    assert said["state"] == "refused", said
+    assert f"the clock of {early.name} is more than 15 minutes ahead" in said["reason"]
+    early.set_wall_clock(0)
+    run.until(lambda: not _is_told_off(leader))
+    assert run.cluster.change(removal)["state"] == "done"

@@ -17,7 +17,7 @@ from sos.catalog.commands import Command, DeleteEntry, DeleteObjects, ReportHold
 from sos.catalog.model import AccessKeyId, BlobId, NodeId
 from sos.clock import ManualClock
 from sos.core.catchup import CatchUp, MemberView
-from sos.core.expiry import is_clock_off
+from sos.core.clocks import is_clock_off
 from sos.core.floor import FloorSamples
 from sos.core.gossip import REPORT_S, Backlog, Peers, check_digests, check_leader, who_differs
 from sos.core.holders import HolderReports

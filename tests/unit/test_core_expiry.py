@@ -9,7 +9,8 @@ import pytest
 
 from sos.catalog.model import NodeId
 from sos.clock import ManualClock
-from sos.core.expiry import Expiry, time_of_majority
+from sos.core.clocks import time_of_majority
+from sos.core.expiry import Expiry
 from sos.core.gossip import Peers
 from sos.core.messages import AppKind, decode_app, encode_clock
 

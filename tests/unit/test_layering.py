@@ -137,6 +137,7 @@ PURE = frozenset(
         "sos.core.places",
         "sos.core.change_words",
         "sos.core.changes",
+        "sos.core.clocks",
         "sos.core.handover",
         "sos.core.newcomers",
         "sos.core.floor",

@@ -527,6 +527,27 @@ def test_a_removal_leaves_a_working_majority() -> None:
     assert judge(_remove("n1"), _situation("n1")).answer.state is ChangeState.REFUSED
 
 
+@pytest.mark.parametrize(
+    ("hours", "goes"),
+    [
+        ((9, 0), False),
+        ((0, 9), True),
+        ((9, 0, 0), True),
+        ((0, 0, -9), True),
+        ((9, 9, 0, 0), False),
+    ],
+)
+def test_a_removal_does_not_put_the_time_forward(hours: tuple[int, ...], goes: bool) -> None:
+    """What expires is gone for good. It is the last of these clocks that is to go."""
+    clocks = {f"n{number}": one * 3_600_000 for number, one in enumerate(hours, 1)}
+    *_, last = clocks
+    situation = _situation(*clocks, clocks_ms={_node(name): ms for name, ms in clocks.items()})
+    marked = replace(situation, members=_list(*clocks, leaving=last), whole=situation.connected)
+
+    assert (judge(_remove(last), situation).answer.state is ChangeState.WORKING) is goes
+    assert isinstance(judge(_remove(last), marked).step, ProposeList) is goes
+
+
 # --- replace and move -----------------------------------------------------------------------------
 def test_replace_adds_before_it_removes() -> None:
     """One request, in the order that never leaves fewer copies."""
