@@ -422,7 +422,7 @@ class Formation:
             ),
             (
                 RefusalCode.CLOCK_SKEW,
-                "the clock of this node is more than 15 minutes away from that of the others: set it",
+                "the clock of this node is more than 15 minutes away from that of the others: set it, or theirs if this one is right",
             ),
         ):
             refused = [link for link in links if link.refusal is code]

@@ -521,6 +521,26 @@ def test_a_clock_that_is_off_ends_the_start_of_the_odd_one_out(tmp_path: Path) -
     asyncio.run(scenario())
 
 
+def test_a_joiner_is_not_sent_to_follow_a_wrong_clock(tmp_path: Path) -> None:
+    """The one member that it asks may be the wrong one, and a second such clock would let objects expire early."""
+
+    async def scenario() -> None:
+        first, second, _ = _cluster(tmp_path)
+        first.seeds = first.seeds[:1]
+        first.clock = ManualClock()
+        await first.start()
+        await _formed(first)
+        address = f"127.0.0.1:{first.port}"
+        joiner = Member(
+            path=tmp_path / "n4", name="n4", seeds=(), port=second.port, join=(address,)
+        )
+        await joiner.start()
+        assert f"or theirs if this one is right ({address})" in await _refused(joiner)
+        await _stop(first, joiner)
+
+    asyncio.run(scenario())
+
+
 def test_root_keys_travel_and_those_that_differ_are_refused(tmp_path: Path) -> None:
     """Design 4: root keys of the environment are those of the cluster; a difference is a start error."""
 
