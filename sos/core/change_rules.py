@@ -348,11 +348,7 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
 def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
     """One that lost its disk has no entry to change for a while: its next one gets the address that it tells."""
     if not comes_back(name, situation):
-        return (
-            _working(_BEING_APPLIED)
-            if not situation.may_change
-            else _refused(_unknown(name, situation))
-        )
+        return _unlisted(name, situation)
     newcomer = _newcomer_of(situation, name)
     if newcomer is not None and newcomer.address == address:
         return _done(
@@ -365,6 +361,13 @@ def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
     )
 
 
+def _unlisted(name: str, situation: Situation) -> Verdict:
+    """Who has lost its disk is known only when the list without it is applied."""
+    if not situation.may_change:
+        return _working(_BEING_APPLIED)
+    return _refused(_unknown(name, situation))
+
+
 def _judge_replace(change: Change, situation: Situation) -> Verdict:
     """First the new one in, then the old one out; one that is gone as soon as the new one votes.
 
@@ -375,7 +378,7 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
     if member_of(situation, change.name) is None and not is_healing:
         is_new_in = member_of(situation, change.new) or comes_back(change.new, situation)
         if removal.answer.state is ChangeState.REFUSED or not is_new_in:
-            return _refused(_unknown(change.name, situation))
+            return _unlisted(change.name, situation)
     old, new = member_of(situation, change.name), member_of(situation, change.new)
     if old is not None and new is not None and not _came_for(old, new, situation):
         return _refused(

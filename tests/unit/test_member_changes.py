@@ -671,6 +671,14 @@ def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
     assert judge(_replace("n9", "n4"), healing).answer.state is ChangeState.REFUSED
 
 
+def test_a_replacement_is_not_refused_before_a_lost_disk_is_in_the_catalog() -> None:
+    """The list without the one that heals, old or new, is in force a moment before the catalog tells why it went."""
+    gone = (Removal(node=_node("n3"), leaving=True),)
+    for healing, removals in (("n3", ()), ("n4", gone)):
+        between = _situation("n1", "n2", removals=removals, may_change=False, **_newcomer(healing))
+        assert judge(_replace("n3", "n4"), between).answer.state is ChangeState.WORKING
+
+
 def test_a_name_that_never_was_is_not_replaced() -> None:
     """A slip of the pen must not read as done while the member that was meant stays."""
     situation = _situation("n1", "n2", "n3", "n4")
