@@ -305,6 +305,7 @@ class PeerClient:
                     self.suspect(peer, down=True)
                     raise
                 self._forget_connections(peer.node)
+        self._forget_closed()
         connection = await self._connect(peer)
         try:
             return connection, await _ask(connection, head, answer_s_max)
@@ -365,6 +366,12 @@ class PeerClient:
     def _forget_connections(self, node: NodeId) -> None:
         for _, connection in self._idle.pop(node, []):
             connection.abort()
+
+    def _forget_closed(self) -> None:
+        """A node that has left is never called again, and the connections that it closed still have their buffers."""
+        for node, idle in tuple(self._idle.items()):
+            if not any(connection.is_usable for _, connection in idle):
+                self._forget_connections(node)
 
     async def close(self) -> None:
         """End probes and close idle connections."""

@@ -296,6 +296,23 @@ def test_connections_of_a_busy_moment_are_closed_again(
     run(tmp_path, 2, test)
 
 
+def test_connections_to_a_node_that_left_are_not_kept_for_ever(tmp_path: Path) -> None:
+    """P18: nobody calls it again, and each one has its buffer, also when it is closed."""
+
+    async def test(made: list[Node]) -> None:
+        one, left, new = made
+        await one.peers.ping(left.address)
+        ((_, connection),) = one.peers._idle[left.id]
+        await left.stop_serving()
+        await until(lambda: not connection.is_usable)
+
+        await one.peers.ping(new.address)
+
+        assert list(one.peers._idle) == [new.id]
+
+    run(tmp_path, 3, test)
+
+
 def test_connections_are_reused_and_survive_a_restart(tmp_path: Path) -> None:
     """A peer that restarted is called again at once: a pooled connection that died meanwhile is no failure."""
 
