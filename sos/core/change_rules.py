@@ -157,9 +157,10 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     if obstacle is not None:
         return _working(f"{name} is leaving; {obstacle}")
     if ahead := unchecked_clocks(situation.clocks_ms, situation.members, rest):
+        behind = [node for node in situation.clocks_ms if node not in ahead]
         text = (
-            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of {name}: without {name}, lifecycle "
-            "rules and locks would go by it; set the one that is wrong"
+            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of {_names(behind)}: without {name}, "
+            "lifecycle rules and locks would go by the later time; set the clock that is wrong"
         )
         return _working(text, Wait(reason=text)) if member.leaving else _refused(text)
     healing = [

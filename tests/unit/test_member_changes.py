@@ -548,6 +548,18 @@ def test_a_removal_does_not_put_the_time_forward(hours: tuple[int, ...], goes: b
     assert isinstance(judge(_remove(last), marked).step, ProposeList) is goes
 
 
+def test_a_refusal_names_the_clocks_that_differ() -> None:
+    """n4 came for n3, which is dead and tells no time, and it is the clock of n4 that is wrong."""
+    clocks_ms = {_node("n1"): 9_000_000, _node("n2"): 9_000_000, _node("n4"): 1}
+    situation = _situation(
+        "n1", "n2", "n3", "n4", connected=frozenset(clocks_ms), clocks_ms=clocks_ms
+    )
+
+    reason = judge(_remove("n3"), situation).answer.reason
+
+    assert "of n1, n2 is more than 15 minutes ahead of that of n4: without n3," in reason
+
+
 # --- replace and move -----------------------------------------------------------------------------
 def test_replace_adds_before_it_removes() -> None:
     """One request, in the order that never leaves fewer copies."""
