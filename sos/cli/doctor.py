@@ -34,6 +34,11 @@ _TWO_CLUSTERS = (
     "it has, move its directories away, and start its nodes empty, with `--join` to the other"
 )
 
+_OTHER_BUCKET = (
+    "send no request for BUCKET.DOMAIN to a node without that domain: it takes the first part of the key for the bucket, "
+    "and writes or deletes there"
+)
+
 _KEPT = (
     "start the other members: nothing else is to be done once they serve. If all of them serve and are in sync, "
     "and this node still waits after a minute, they went on without it: `sos rejoin DIR --force` here. Only if those that can run "
@@ -106,8 +111,9 @@ def diagnose(status: dict[str, Any]) -> list[Finding]:
         do = _TWO_CLUSTERS if status["ready"] else ends
         return [Finding(severity=Severity.BROKEN, what=removed[0], do=do)]
     found = [*_cluster(status), *_members(status), *_copies(status), *_versions(status)]
+    found = [*(found or _unknown_yet(status)), *_settings(status)]
     order = list(Severity)
-    return sorted(found or _unknown_yet(status), key=lambda finding: order.index(finding.severity))
+    return sorted(found, key=lambda finding: order.index(finding.severity))
 
 
 def _waits(status: dict[str, Any]) -> Finding:
@@ -440,6 +446,27 @@ def _versions(status: dict[str, Any]) -> Iterator[Finding]:
             what=f"this command is of version {__version__}, the node of {status['version']}",
             do="use the node's version of the command",
         )
+
+
+def _settings(status: dict[str, Any]) -> Iterator[Finding]:
+    """Only a note: they are changed node by node, and a script waits for exit code 0 in between."""
+    by_flag: dict[str, dict[str, str]] = {}
+    for row in status["members"]:
+        for flag, text in (row.get("settings") or {}).items():
+            by_flag.setdefault(flag, {})[row["name"]] = text
+    for flag, texts in by_flag.items():
+        if len(set(texts.values())) > 1:
+            listed = ", ".join(f"{name} {text or 'none'}" for name, text in sorted(texts.items()))
+            harm = (
+                _OTHER_BUCKET
+                if flag == "--s3-domain"
+                else "the same request is answered differently"
+            )
+            yield Finding(
+                severity=Severity.NOTE,
+                what=f"the members differ in {flag}: {listed}",
+                do=f"start all with the same, one node at a time; until then {harm}",
+            )
 
 
 def _release(version: str) -> tuple[int, ...]:

@@ -59,6 +59,7 @@ from sos.raft.members import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.node import RaftNode
 from sos.raft.transport import NodeTransport
+from sos.settings import common_settings
 from sos.telemetry import log
 
 _TICK_S: Final = 0.02
@@ -240,6 +241,7 @@ class Member:
             clock=clock,
             floor_age_s=config.test.orphan_age_s,
             stopped_reader_s=config.test.stopped_reader_s,
+            settings=common_settings(config.s3),
         )
         self._inbox = Inbox(
             raft=self.raft,

@@ -8,8 +8,8 @@ default for one that is not there.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
@@ -68,6 +68,7 @@ class NodeReport:
     # Rises whenever a copy may have gone without a word to the catalog: the leader then compares again.
     doubt: int
     level: int = FIRST  # what its build applies (``sos.levels``)
+    settings: Mapping[str, str] = field(default_factory=dict)  # ``settings.common_settings``
 
 
 def encode_proposals(rows: Sequence[tuple[bytes, int, bytes]]) -> bytes:
@@ -90,6 +91,7 @@ def encode_report(report: NodeReport) -> bytes:
             report.free_bytes,
             report.doubt,
             *_told_level(report.level),
+            *_told_settings(report),
         ]
     )
 
@@ -210,7 +212,7 @@ def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
 def known_fields(fields: Sequence[Any], kinds: Sequence[type], what: str) -> Sequence[Any]:
     """The fields that this release knows, each of its type; what a later one added is cut off. Raises: AppRefused."""
     known = fields[: len(kinds)]
-    if [type(field) for field in known] != [*kinds]:
+    if [type(one) for one in known] != [*kinds]:
         raise AppRefused(f"{what} has {len(kinds)} fields")
     return known
 
@@ -226,6 +228,17 @@ def _level(fields: Sequence[Any], at: int) -> int:
     if type(level) is not int or level < FIRST:
         raise AppRefused("a level is a number")
     return level
+
+
+def _told_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
+    """They stand behind the level, so only where that is told."""
+    return (report.settings,) if report.settings and _told_level(report.level) else ()
+
+
+def _settings(fields: Sequence[Any], at: int) -> dict[str, str]:
+    """Early releases tell none. They are only shown: what is no text is left out."""
+    told = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
+    return {flag: text for flag, text in told.items() if type(flag) is str and type(text) is str}
 
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
@@ -266,6 +279,7 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
         free_bytes=free,
         doubt=doubt,
         level=_level(fields, len(kinds)),
+        settings=_settings(fields, len(kinds) + 1),
     )
 
 

@@ -31,10 +31,17 @@ class Rounds:
     """Of one member; its timers call."""
 
     def __init__(
-        self, member: Member, *, clock: Clock, floor_age_s: float, stopped_reader_s: float
+        self,
+        member: Member,
+        *,
+        clock: Clock,
+        floor_age_s: float,
+        stopped_reader_s: float,
+        settings: dict[str, str],
     ) -> None:
         self._member = member
         self._clock = clock
+        self._settings = settings
         self._hand_over = HandOver(clock)
         self._floor = FloorSamples(clock=clock, age_s=floor_age_s)
         self._proposing: dict[type, asyncio.Task[None]] = {}  # by kind of command
@@ -60,6 +67,7 @@ class Rounds:
             free_bytes=node.disk.free_bytes,
             doubt=node.doubt,
             level=levels.LEVEL,
+            settings=self._settings,
         )
         disk = DiskReport(
             sync_s=node.sync_times.typical_s(),

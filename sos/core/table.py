@@ -94,6 +94,7 @@ def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]
                 "sync_ms": None if disk is None or disk.sync_s is None else disk.sync_s * 1000,
                 "version": None if report is None else report.version,
                 "level": None if report is None else report.level,
+                "settings": None if report is None else report.settings,
             }
         )
     return rows
