@@ -72,6 +72,8 @@ COPY_SYNC_BYTES: Final = 8 * MIB
 SNAPSHOT_KEPT_S: Final = 600.0  # an unread copy of the catalog is removed after this
 SNAPSHOT_COPIES_MAX: Final = 2
 
+DISK_RESERVE_BYTES: Final = 512 * MIB  # less of a small disk (``disk_sizes``)
+
 # A terabyte in 30 hours, and 1 % of what a slow disk gives: rot grows over months (a setting, `scrub-bytes-s`).
 SCRUB_BYTES_S: Final = 10 * MIB
 # What a small replica counts as: a seek costs a disk as much.

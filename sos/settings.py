@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from sos.limits import (
     DEDUPE_ENTRIES,
+    DISK_RESERVE_BYTES,
     GIB,
     JOURNAL_KEPT_BYTES_MIN,
     JOURNAL_SEGMENT_BYTES,
@@ -143,7 +144,7 @@ class TestConfig:
     journal_kept_bytes: int = JOURNAL_KEPT_BYTES_MIN
     journal_segment_bytes: int = JOURNAL_SEGMENT_BYTES
     dedupe_entries: int = DEDUPE_ENTRIES  # the same on all nodes
-    disk_reserve_bytes: int = 512 * 1024 * 1024
+    disk_reserve_bytes: int = DISK_RESERVE_BYTES
     wiped_away_s: float = 10.0  # protocols.md 1.6
     alone_s: float = 3.0  # members dial at least every two seconds whom they miss
     disk_calm_s: float = 600.0  # a second error of the disk within this keeps the node down as long

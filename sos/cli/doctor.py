@@ -17,6 +17,7 @@ from sos.admin.client import AdminUnreachable, WaitsForRoom
 from sos.cli.options import admin_option
 from sos.cli.status import fetch
 from sos.config import Address
+from sos.limits import DISK_RESERVE_BYTES
 from sos.raft.quarantine import KEPT_WORDS
 
 _SLOW_SYNC_MS = 100.0  # a leader this slow hands over, if another one is clearly faster
@@ -253,11 +254,10 @@ def _members(status: dict[str, Any]) -> Iterator[Finding]:
                 do=f"`sos member remove {name}` shows what that waits for; stop no node meanwhile",
             )
         elif not row["in_sync"] and status["leader"] is not None:  # only a leader knows
-            first = "it gets no copies before its disk has room" if _lacks_room(row) else "wait"
             yield Finding(
                 severity=Severity.AT_RISK,
                 what=_behind(row),
-                do=f"{first}; stop no other node meanwhile",
+                do=f"{_until_in_sync(row)}; stop no other node meanwhile",
             )
         yield from _disk(row, own=status)
     missed = ", ".join(status.get("may_come_back", []))
@@ -327,6 +327,19 @@ def _bring_back(row: dict[str, Any], status: dict[str, Any]) -> str:
 
 def _lacks_room(row: dict[str, Any]) -> bool:
     return bool(row.get("disk_low") or row.get("disk_full"))
+
+
+def _until_in_sync(row: dict[str, Any]) -> str:
+    """A copy that meets the reserve is removed again: a disk that is too small may never be low."""
+    if _lacks_room(row):
+        return "it gets no copies before its disk has room"
+    owed, free = row.get("bytes_owed"), row.get("free_bytes")
+    if not owed or free is None or owed + DISK_RESERVE_BYTES <= free:
+        return "wait"
+    return (
+        f"it has {owed / 1e6:.0f} MB to get and {free / 1e6:.0f} MB free, its reserve among them: if the copies "
+        "do not go on, free space on its disk, or enlarge that"
+    )
 
 
 def _behind(row: dict[str, Any]) -> str:

@@ -65,6 +65,15 @@ def test_members_that_come_and_go_are_told_as_that() -> None:
     assert "`sos member remove n4`" in finding.do
 
 
+def test_a_member_whose_disk_is_too_small_is_not_just_waited_for() -> None:
+    """A copy that meets the reserve is removed again, so that disk is never called low."""
+    small = _row("n3", in_sync=False, blobs_owed=2, bytes_owed=800 * 10**6, free_bytes=900 * 10**6)
+
+    (finding,) = diagnose(_status(_row("n1"), _row("n2"), small))
+
+    assert "800 MB to get and 900 MB free" in finding.do
+
+
 def test_a_full_node_that_hears_no_leader_blames_its_disk() -> None:
     """Not the network, and not the others, of which it knows nothing."""
     rows = [_row(name, in_sync=False, disk_full=name == "n1") for name in ("n1", "n2", "n3")]
