@@ -86,10 +86,13 @@ class S3Config:
     tls_key: str
 
 
+DOMAIN_FLAG: Final = "--s3-domain"
+
+
 def common_settings(s3: S3Config) -> dict[str, str]:
     """By flag, what changes the answers to clients and is not the cluster's to say: `sos doctor` compares it."""
     return {
-        "--s3-domain": s3.domain,
+        DOMAIN_FLAG: s3.domain,
         "--s3-superset": "true" if s3.superset else "false",
         "--s3-new-bucket-acl": s3.new_bucket_acl,
     }

@@ -35,11 +35,6 @@ _TWO_CLUSTERS = (
     "it has, move its directories away, and start its nodes empty, with `--join` to the other"
 )
 
-_OTHER_BUCKET = (
-    "send no request for BUCKET.DOMAIN to a node without that domain: it takes the first part of the key for the bucket, "
-    "and writes or deletes there"
-)
-
 _KEPT = (
     "start the other members: nothing else is to be done once they serve. If all of them serve and are in sync, "
     "and this node still waits after a minute, they went on without it: `sos rejoin DIR --force` here. Only if those that can run "
@@ -470,15 +465,10 @@ def _settings(status: dict[str, Any]) -> Iterator[Finding]:
     for flag, texts in by_flag.items():
         if len(set(texts.values())) > 1:
             listed = ", ".join(f"{name} {text or 'none'}" for name, text in sorted(texts.items()))
-            harm = (
-                _OTHER_BUCKET
-                if flag == "--s3-domain"
-                else "the same request is answered differently"
-            )
             yield Finding(
                 severity=Severity.NOTE,
                 what=f"the members differ in {flag}: {listed}",
-                do=f"start all with the same, one node at a time; until then {harm}",
+                do="start all with the same, one node at a time; until then the same request is answered differently",
             )
 
 

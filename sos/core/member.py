@@ -112,6 +112,7 @@ class Member:
         self._only_member = only_member
         self._is_new = is_new
         self._is_clock_off = False
+        self._domain = config.s3.domain
         self._may_be_rotten = True
         self._became_member: Callable[[], None] | None = became_member
         self._loop = asyncio.get_running_loop()
@@ -630,6 +631,7 @@ class Member:
             is_removed=self._is_ending,
             is_disk_full=self.disk.is_full,
             is_clock_off=self._is_clock_off,
+            other_domains=self.peers.domains(members, but=self._domain),
         )
         if state != self._pushed:
             self._pushed = state

@@ -112,6 +112,7 @@ class NodeState:
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
     is_clock_off: bool = False  # those of half of the members within reach differ from it
+    other_domains: tuple[str, ...] = ()  # the `--s3-domain` of members, unless it is this node's
 
 
 @value()
@@ -239,6 +240,7 @@ def encode_state(state: NodeState) -> bytes:
         state.is_disk_full,
         state.takes_rows,
         state.is_clock_off,
+        state.other_domains,
     )
 
 
@@ -246,7 +248,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
     """The state in the fields after the kind. Raises: ProtocolError."""
     try:
         node, cluster, formed, generation, applied, leader, leads, *rest = fields
-        members, quorum, low, others, removed, full, takes_rows, is_clock_off = rest
+        members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains = rest
         return NodeState(
             node=NodeId(node),
             cluster_id=cluster,
@@ -263,9 +265,10 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             is_disk_full=full,
             takes_rows=takes_rows,
             is_clock_off=is_clock_off,
+            other_domains=tuple(domains),
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("a state frame has fifteen fields") from error
+        raise ProtocolError("a state frame has sixteen fields") from error
 
 
 def _member_fields(member: MemberState) -> list[object]:

@@ -28,7 +28,7 @@ from sos.s3.head import parse_head, printable
 from sos.s3.refusals import unavailable_error
 from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
 from sos.s3.sending import AnswerSender
-from sos.s3.target import Kind, parse_target
+from sos.s3.target import Kind, host_bucket, parse_target
 from sos.s3.wire import render_head
 from sos.s3.xml import render_error
 from sos.service.access import ADMISSION, SERVED_INDEX
@@ -70,8 +70,10 @@ class S3App:
         streamed_bytes_max: int = STREAMED_BYTES_MAX,
         is_memory_short: Callable[[], bool] = lambda: False,
         tls_bytes_max: int = GIB,
+        other_domains: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
-        """``tls_bytes_max``: for what TLS reads ahead of all bodies."""
+        """``tls_bytes_max``: for what TLS reads ahead of all bodies. ``other_domains``: those that only other members serve."""
+        self._other_domains = other_domains
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
@@ -203,6 +205,7 @@ class S3App:
     ) -> Response:
         head = parse_head(wire)
         seen.resource = printable(head.path)
+        self._check_host(head)
         target = parse_target(head, self._settings)
         seen.see(target)
         if self._gate is None or self._dispatch is None:
@@ -240,6 +243,16 @@ class S3App:
             )
         finally:
             self._tls_bytes_left += ahead_bytes
+
+    def _check_host(self, head: RequestHead) -> None:
+        """Read as path style, a request for a virtual host would change another bucket (decision 116). Raises: ServiceUnavailable."""
+        if others := self._other_domains():
+            host = head.headers.get("host", "")
+            if host_bucket(host, others) and not host_bucket(host, self._settings.domains):
+                raise ServiceUnavailable(
+                    message="Other nodes serve this host as a bucket; this one was started without their --s3-domain.",
+                    close=True,
+                )
 
     def _take_room(self, body: RequestBody) -> int:
         """For what TLS reads ahead of ``body`` from now on; the caller gives so many bytes back. Raises: SlowDown."""

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import ssl
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from sos.s3.target import S3Settings
-from tests.compat.raw import Credentials, RawClient, Signer
+from tests.compat.raw import Credentials, RawClient, RawResponse, Signer
 from tests.compat.tls import make_certificate
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
 
 
@@ -37,6 +38,33 @@ def test_virtual_host_style(tmp_path: Path) -> None:
         assert (created.status, stored.status) == (200, 200)
         assert listed.xml().findtext("Contents/Key") == "a/b"
         assert by_path.body == b"virtual"
+
+
+def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Path) -> None:
+    """P7: read as path style, a PUT of ``logs/a`` into ``data`` would overwrite ``a`` in ``logs``."""
+    with Cluster(tmp_path) as cluster:
+        *others, odd = cluster.nodes
+        for node in others:
+            node.flags += ["--s3-domain", "s3.test"]
+        cluster.start()
+        credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+        client_of = partial(RawClient, "127.0.0.1", credentials=credentials)
+
+        def in_data(node: TestNode, method: str, path: str) -> RawResponse:
+            with client_of(node.s3_port) as client:
+                return client.request(method, path, headers={"host": "data.s3.test"})
+
+        with client_of(odd.s3_port) as client:
+            assert client.request("PUT", "/logs").status == 200
+            assert client.request("PUT", "/logs/a", body=b"kept").status == 200
+            assert in_data(others[0], "PUT", "/").status == 200
+            cluster.wait(lambda: in_data(odd, "GET", "/").status == 503, "it has heard them")
+
+            refused = in_data(odd, "PUT", "/logs/a")
+
+            assert (refused.status, b"--s3-domain" in refused.body) == (503, True)
+            assert client.request("GET", "/logs/a").body == b"kept"
+            assert in_data(others[0], "PUT", "/logs/a").status == 200
 
 
 def test_another_region(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from tests.sim.nodes.status import status
 
 
 def test_doctor_names_a_member_with_another_domain(run: Run) -> None:
-    """A node without it takes the first part of a key for the bucket, and acknowledges a write into that one."""
+    """Which node a client reaches decides whether it is served."""
     _, other, odd = run.roles()
     odd.kill()
     odd.config = replace(odd.config, s3=replace(odd.config.s3, domain="s3.test"))
