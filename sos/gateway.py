@@ -223,7 +223,7 @@ async def _run(inheritance: Inheritance) -> None:
             streamed_bytes_max=sizes.answers,
             is_memory_short=memory.is_short,
             tls_bytes_max=sizes.uploads,
-            other_domains=lambda: link.state.other_domains,
+            other_domains=link.other_domains,
         )
         tls = None
         if config.s3.tls_cert:

@@ -86,9 +86,9 @@ class Peers:
         self._levels[peer] = report.level
         self._domains[peer] = report.settings.get(DOMAIN_FLAG, "")
 
-    def domains(self, members: MemberList, *, but: str) -> tuple[str, ...]:
-        """The `--s3-domain` that each of ``members`` last told, sorted."""
-        told = {self._domains.get(NodeId(member.node), "") for member in members.members}
+    def domains(self, nodes: Collection[str], *, but: str) -> tuple[str, ...]:
+        """The `--s3-domain` that each of ``nodes`` last told, sorted."""
+        told = {self._domains.get(NodeId(node), "") for node in nodes}
         return tuple(sorted(told - {"", but}))
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:

@@ -631,11 +631,22 @@ class Member:
             is_removed=self._is_ending,
             is_disk_full=self.disk.is_full,
             is_clock_off=self._is_clock_off,
-            other_domains=self.peers.domains(members, but=self._domain),
+            other_domains=self._other_domains(),
         )
         if state != self._pushed:
             self._pushed = state
             self._link.push_state(state)
+
+    def _other_domains(self) -> tuple[str, ...] | None:
+        """None until those have reported through whom it serves: its leader (which an old list may lack), or a majority."""
+        members, leader = self.raft.members, self.raft.leader
+        nodes = members.nodes if leader is None else members.nodes | {leader}
+        heard = {
+            node for node in nodes - {self.node} if self.peers.have_told_levels([NodeId(node)])
+        }
+        if leader in heard or members.is_majority({self.node, *heard}):
+            return self.peers.domains(heard, but=self._domain)
+        return None
 
     def _has_apply_room(self) -> bool:
         """The catalog's disk can take the next entries, also if a foreign process fills it meanwhile."""

@@ -33,6 +33,8 @@ _RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connec
 _SWEEP_S: Final = 0.05  # deadlines are seconds: one timer for all is cheaper than one each
 _ALIVE_S: Final = 0.9  # the core looks once a second
 _RETRY_S: Final = 0.025  # after "no leader": an election takes half a second at least
+# Who gets a barrier in time has the members' reports a second later: they leave, and are passed on, twice a second.
+_TOLD_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
 
 JobHandler = Callable[[Job, "JobProgress"], Awaitable[dict[str, Any]]]
 
@@ -73,6 +75,8 @@ class CoreLink:
         self._metrics: Callable[[], list[Any]] | None = None
         self._state_callbacks: list[Callable[[NodeState], None]] = []
         self._formed = asyncio.Event()
+        self._told_domains = asyncio.Event()
+        self._other_domains: tuple[str, ...] = ()
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
         self._is_flush_due = False
@@ -136,6 +140,16 @@ class CoreLink:
     async def barrier(self) -> Barrier:
         """What a read that began before this call must at least see. Raises: Unavailable."""
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
+
+    async def other_domains(self) -> tuple[str, ...]:
+        """Those that only other members serve; after a start it waits until they have told. Raises: NoMajority."""
+        if not self._told_domains.is_set():
+            try:
+                async with asyncio.timeout(_TOLD_S_MAX):
+                    await self._told_domains.wait()
+            except TimeoutError as error:
+                raise NoMajority("too few members were heard since the start") from error
+        return self._other_domains
 
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
         """This node gained or lost copies; when it returns, the catalog knows.
@@ -299,6 +313,9 @@ class CoreLink:
         self._applied_index = max(self._applied_index, state.applied_index)
         if state.is_formed:
             self._formed.set()
+        if state.other_domains is not None:
+            self._other_domains = state.other_domains
+            self._told_domains.set()
         for callback in self._state_callbacks:
             callback(state)
 

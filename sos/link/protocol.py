@@ -112,7 +112,8 @@ class NodeState:
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
     is_clock_off: bool = False  # those of half of the members within reach differ from it
-    other_domains: tuple[str, ...] = ()  # the `--s3-domain` of members, unless it is this node's
+    # The `--s3-domain` of members, unless it is this node's; None: too few have told theirs yet.
+    other_domains: tuple[str, ...] | None = None
 
 
 @value()
@@ -265,7 +266,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             is_disk_full=full,
             takes_rows=takes_rows,
             is_clock_off=is_clock_off,
-            other_domains=tuple(domains),
+            other_domains=None if domains is None else tuple(domains),
         )
     except (TypeError, ValueError) as error:
         raise ProtocolError("a state frame has sixteen fields") from error

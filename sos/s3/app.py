@@ -28,7 +28,7 @@ from sos.s3.head import parse_head, printable
 from sos.s3.refusals import unavailable_error
 from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
 from sos.s3.sending import AnswerSender
-from sos.s3.target import Kind, host_bucket, parse_target
+from sos.s3.target import Kind, host_bucket, may_name_bucket, parse_target
 from sos.s3.wire import render_head
 from sos.s3.xml import render_error
 from sos.service.access import ADMISSION, SERVED_INDEX
@@ -70,7 +70,7 @@ class S3App:
         streamed_bytes_max: int = STREAMED_BYTES_MAX,
         is_memory_short: Callable[[], bool] = lambda: False,
         tls_bytes_max: int = GIB,
-        other_domains: Callable[[], tuple[str, ...]] = tuple,
+        other_domains: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
     ) -> None:
         """``tls_bytes_max``: for what TLS reads ahead of all bodies. ``other_domains``: those that only other members serve."""
         self._other_domains = other_domains
@@ -205,7 +205,9 @@ class S3App:
     ) -> Response:
         head = parse_head(wire)
         seen.resource = printable(head.path)
-        self._check_host(head)
+        if self._gate is not None and may_name_bucket(host := head.headers.get("host", "")):
+            body.is_held_back = True
+            await self._check_host(host)
         target = parse_target(head, self._settings)
         seen.see(target)
         if self._gate is None or self._dispatch is None:
@@ -244,15 +246,18 @@ class S3App:
         finally:
             self._tls_bytes_left += ahead_bytes
 
-    def _check_host(self, head: RequestHead) -> None:
-        """Read as path style, a request for a virtual host would change another bucket (decision 116). Raises: ServiceUnavailable."""
-        if others := self._other_domains():
-            host = head.headers.get("host", "")
-            if host_bucket(host, others) and not host_bucket(host, self._settings.domains):
-                raise ServiceUnavailable(
-                    message="Other nodes serve this host as a bucket; this one was started without their --s3-domain.",
-                    close=True,
-                )
+    async def _check_host(self, host: str) -> None:
+        """Read as path style, a request for a virtual host would change another bucket (decision 116).
+
+        Raises: ServiceUnavailable, Unavailable.
+        """
+        if self._other_domains is None or host_bucket(host, self._settings.domains):
+            return
+        if host_bucket(host, await self._other_domains()):
+            raise ServiceUnavailable(
+                message="Other nodes serve this host as a bucket; this one was started without their --s3-domain.",
+                close=True,
+            )
 
     def _take_room(self, body: RequestBody) -> int:
         """For what TLS reads ahead of ``body`` from now on; the caller gives so many bytes back. Raises: SlowDown."""

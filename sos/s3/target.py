@@ -269,6 +269,11 @@ def not_allowed(method: str, resource: Resource, allow: str = "") -> MethodNotAl
     return MethodNotAllowed(method, resource.value, headers=headers)
 
 
+def may_name_bucket(host: str) -> bool:
+    """Whether ``host`` could be a virtual host of some domain: an address, or a name of one label, is none."""
+    return "." in host and bool(host.strip("0123456789.:"))
+
+
 def host_bucket(host: str, domains: tuple[str, ...]) -> str:
     """The bucket that a virtual-host style ``Host`` names, else an empty string (s3.md 2.1)."""
     name = host.lower()

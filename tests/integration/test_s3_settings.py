@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -58,13 +59,23 @@ def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Pat
             assert client.request("PUT", "/logs").status == 200
             assert client.request("PUT", "/logs/a", body=b"kept").status == 200
             assert in_data(others[0], "PUT", "/").status == 200
-            cluster.wait(lambda: in_data(odd, "GET", "/").status == 503, "it has heard them")
+        odd.kill()
+        with ThreadPoolExecutor(1) as pool:
+            with cluster.paused(others[0]), cluster.paused(others[1]):
+                cluster.start_node(odd)
+                cluster.wait(
+                    lambda: odd.log_path.read_text().count("gateway.ready") > 1, "it is open"
+                )
+                early = pool.submit(in_data, odd, "PUT", "/logs/a")  # before it has heard anybody
+            cluster.wait_ready()
+            assert early.result().status == 503
 
-            refused = in_data(odd, "PUT", "/logs/a")
+        refused = in_data(odd, "PUT", "/logs/a")
 
-            assert (refused.status, b"--s3-domain" in refused.body) == (503, True)
+        assert (refused.status, b"--s3-domain" in refused.body) == (503, True)
+        with client_of(odd.s3_port) as client:
             assert client.request("GET", "/logs/a").body == b"kept"
-            assert in_data(others[0], "PUT", "/logs/a").status == 200
+        assert in_data(others[0], "PUT", "/logs/a").status == 200
 
 
 def test_another_region(tmp_path: Path) -> None:
