@@ -15,6 +15,7 @@ from sos import failpoints
 from sos.clock import SystemIds, node_clock
 from sos.config import Config
 from sos.core import start
+from sos.core.covered import watch_directory
 from sos.core.process import CoreProcess
 from sos.core.recovery import recall
 from sos.core.returning import note_damage
@@ -117,7 +118,9 @@ def _note_damage(
 async def _run(inheritance: Inheritance, opened: start.OpenDirectory) -> int:
     clock = node_clock(inheritance.config.test.clock_file)
     disk = TimedDisk(SyncTimes(clock))
-    return await CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk).run()
+    core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
+    watch_directory(inheritance.config.node.data, core.stop_now)
+    return await core.run()
 
 
 if __name__ == "__main__":

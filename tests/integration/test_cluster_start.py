@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from sos.errors import EXIT_DISK
 from tests.integration.cluster import (
     ROOT_SECRET_KEY,
     Cluster,
@@ -290,3 +291,19 @@ def test_a_child_module_run_by_hand_says_so() -> None:
     )
     assert done.returncode == 2
     assert done.stderr == "this module is started by `sos serve`\n"
+
+
+def test_a_node_ends_when_another_directory_takes_the_place_of_its_own(tmp_path: Path) -> None:
+    """As by a disk that is mounted late: who began in the empty mount point would overwrite the identity on it, and sweep its blobs."""
+    with Cluster(tmp_path) as cluster:
+        node = cluster.nodes[0]
+        cluster.start_node(node)
+        cluster.wait(node.status, "it waits for the others")
+        assert node.process is not None
+
+        node.data.rename(tmp_path / "covered")
+        node.data.mkdir()
+
+        assert node.process.wait(timeout=10) == EXIT_DISK
+        assert "is another directory than at the start" in node.log_tail()
+        assert list(node.data.iterdir()) == []
