@@ -26,6 +26,7 @@ from sos.values import value
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - told apart, not bound
 _LABEL_CHARS_MAX: Final = 63  # RFC 1035 2.3.4; Python refuses to look up any other name
+_LOOPBACK_PATTERN: Final = re.compile(r"(127(\.\d+){3}|localhost|\[::1\]):", re.IGNORECASE)
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9._:%-]+\Z")  # a name, IPv4, or IPv6 with its zone
 
 
@@ -38,6 +39,11 @@ class Address:
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def is_loopback(address: str) -> bool:
+    """Whether HOST:PORT, as it is written, means another place on each machine."""
+    return _LOOPBACK_PATTERN.match(address) is not None
 
 
 def reached_at(listen: Address, host: str) -> Address:

@@ -18,7 +18,7 @@ from sos.catalog.model import NodeId, Removal
 from sos.core.newcomers import Newcomer
 from sos.levels import FIRST
 from sos.raft.members import Member, MemberList
-from sos.settings import ANY_HOSTS, parse_address
+from sos.settings import ANY_HOSTS, is_loopback, parse_address
 from sos.values import value
 
 _NEAR_ENTRIES: Final = 1000
@@ -258,6 +258,8 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             "--listen HOST:PORT, as the others reach it",
             needs_person=True,
         )
+    if not comes_back(name, situation) and (mixed := _mixes_loopback(newcomer, members)):
+        return Wait(reason=mixed, needs_person=True)
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
@@ -289,6 +291,25 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
     if not situation.may_change:
         return _before_change(name)
     return ProposeList(members=proposed, why=f"{node} has the log")
+
+
+def _mixes_loopback(newcomer: Newcomer, members: MemberList) -> str | None:
+    """That the leader reaches it says nothing of the others, nor of the way back. A list that is mixed already may be mended."""
+    name, address = newcomer.name, newcomer.address
+    if any(is_loopback(member.address) == is_loopback(address) for member in members.members):
+        return None
+    if is_loopback(address):
+        return (
+            f"{name} tells {address}, which only its own machine reaches: start {name} with --listen HOST:PORT, as the "
+            "members reach it"
+        )
+    first = members.members[0]
+    mend = (
+        f"start {first.name} again with --listen HOST:PORT, as the others reach it"
+        if len(members.members) == 1
+        else "first give each member an address that all reach (`sos member move`)"
+    )
+    return f"{name} is at {address}, and {first.name} at {first.address}, which only its own machine reaches: {mend}"
 
 
 def _unreached(newcomer: Newcomer, why: str) -> Wait:

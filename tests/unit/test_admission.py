@@ -184,3 +184,27 @@ def test_nobody_joins_who_could_not_reach_the_members() -> None:
     step = next_step(_situation(everywhere, _newcomer("b", asks=True), connected="a"))
     assert isinstance(step, Wait)
     assert "a tells 0.0.0.0:9300, which nobody else can dial" in step.reason
+
+
+@pytest.mark.parametrize(
+    ("first", "new", "told"),
+    [
+        ("10.0.0.1", "127.0.0.1", "start b with"),
+        ("a", "localhost", "start b with"),
+        ("[::1]", "10.0.0.2", "start a again with"),
+        ("127.0.0.1", "127.0.0.2", None),
+    ],
+)
+def test_loopback_and_other_addresses_do_not_mix(first: str, new: str, told: str | None) -> None:
+    """A leader may reach what no other member does; it is in sync then, and takes no blob of theirs."""
+    members = _list(replace(_member("a"), address=f"{first}:9300"))
+    newcomer = _newcomer("b", address=f"{new}:9400", asks=True)
+
+    step = next_step(_situation(members, newcomer, connected="a"))
+
+    if told is None:
+        assert isinstance(step, ProposeList)
+    else:
+        assert isinstance(step, Wait)
+        assert step.needs_person
+        assert told in step.reason
