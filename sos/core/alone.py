@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from sos.config import Config, NodeConfig
 from sos.raft.members import MemberList
+from sos.settings import is_loopback
 
 
 def listens_s(config: Config) -> float:
@@ -20,7 +21,10 @@ def warnings(config: NodeConfig, members: MemberList) -> list[str]:
     others = ",".join(member.address for member in members.members if member.name != config.name)
     if not others or config.join or len(config.seeds) > 1:
         return []
+    listen = str(config.listen)
+    if is_loopback(listen):  # the default, where its --seeds were forgotten
+        listen = next((one.address for one in members.members if one.name == config.name), listen)
     return [
         f"the command line of {config.name} names nobody else: without its disk, and started before the others, it "
-        f"would begin a new, empty cluster; start it with `--join {others} --listen {config.listen}`"
+        f"would begin a new, empty cluster; start it with `--join {others} --listen {listen}`"
     ]

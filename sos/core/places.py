@@ -7,7 +7,7 @@ from dataclasses import replace
 from sos.catalog.model import NodeId
 from sos.core.admission import ProposeList, Situation, Step
 from sos.raft.members import Member
-from sos.settings import parse_address
+from sos.settings import is_loopback, parse_address
 
 
 def moved(member: Member, address: str) -> Member:
@@ -66,8 +66,16 @@ def misplaced(situation: Situation) -> list[str]:
     """Members that are connected, for they dial the others, and that nobody finds where the list has them."""
     return [
         f"{member.name} runs at {says.address}, and the others look for it at {member.address}: "
-        f"{move_advice(member, says.address)}, or start it with --listen {member.address}"
+        + _either_way(member, says.address)
         for member in situation.members.members
         if (says := situation.relocated.get(NodeId(member.node))) is not None
         and says.address != member.address
     ]
+
+
+def _either_way(member: Member, address: str) -> str:
+    """A node whose --seeds were forgotten runs on loopback: the list must not follow it there."""
+    back = f"start it with --listen {member.address}"
+    if is_loopback(address) and not is_loopback(member.address):
+        return back
+    return f"{move_advice(member, address)}, or {back}"

@@ -33,6 +33,7 @@ def test_who_may_have_had_company_listens_first(
         ({"seeds": "n1=10.0.0.1:7000"}, "n1 n2 n3", "--join 10.0.0.2:7000,10.0.0.3:7000 --listen"),
         ({"seeds": "n1=10.0.0.1:7000"}, "n1", ""),
         (OWN, "n1 n2", "--join 10.0.0.2:7000 --listen"),
+        ({}, "n1 n2", "--join 10.0.0.2:7000 --listen 10.0.0.1:7000"),  # not the default, loopback
         ({"join": "10.0.0.2:7000", **OWN}, "n1 n2", ""),
         ({"seeds": "n1=10.0.0.1:7000,n2=10.0.0.2:7000"}, "n1 n2", ""),
     ],

@@ -993,6 +993,13 @@ def test_a_member_that_is_elsewhere_is_warned_of() -> None:
     )
 
 
+def test_nobody_is_advised_to_move_a_member_to_loopback() -> None:
+    """There it runs when its --seeds were forgotten."""
+    says = replace(_newcomer("n2")["newcomers"][_node("n2")], address="127.0.0.1:9300")
+    (warning,) = misplaced(_situation("n1", "n2", "n3", relocated={_node("n2"): says}))
+    assert warning.endswith("at 10.0.0.2:7000: start it with --listen 10.0.0.2:7000")
+
+
 def test_the_advice_for_a_leaving_member_that_is_elsewhere_can_be_followed() -> None:
     """It was `sos member move` alone, which is refused while the mark stands."""
     says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
