@@ -236,9 +236,13 @@ def _told_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
 
 
 def _settings(fields: Sequence[Any], at: int) -> dict[str, str]:
-    """Early releases tell none. They are only shown: what is no text is left out."""
+    """Early releases tell none. What is no text, or longer than any host name, is left out."""
     told = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
-    return {flag: text for flag, text in told.items() if type(flag) is str and type(text) is str}
+    return {
+        flag: text
+        for flag, text in told.items()
+        if type(flag) is str and type(text) is str and len(text) <= _ADDRESS_CHARS_MAX
+    }
 
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:

@@ -408,6 +408,13 @@ def _newcomer(level: int = FIRST) -> Newcomer:
     )
 
 
+def test_a_setting_of_any_length_is_not_passed_on() -> None:
+    """A domain goes to the gateways: one that fits no frame of theirs would end each core that hears it."""
+    _, fields = messages.decode_app(messages.encode_report(_report(2)))
+    told = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
+    assert messages.check_report([*fields, told]).settings == {"--s3-superset": "true"}
+
+
 def test_messages_of_another_release_are_understood() -> None:
     """A rolling upgrade: fields at the end are ignored or taken for granted, unknown kinds are ignored."""
     kind, fields = messages.decode_app(messages.encode_report(_report(2)))
