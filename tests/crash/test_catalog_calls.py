@@ -39,6 +39,8 @@ _ALL: Final = [
     for fault in (_KILL, _EIO, _ENOSPC)
 ]
 _SOME: Final = [("pwrite64", 2, _EIO), ("writev", 3, _ENOSPC), ("fdatasync", 6, _KILL)]
+# No commit, so the node starts again (decision 111); and strace counts the calls of each new core from one.
+_NO_ROOM_FOR_THE_FILE: Final = ("pwrite64", 1, _ENOSPC)
 _WRITES_MAX: Final = 50
 
 
@@ -64,9 +66,14 @@ def test_nothing_is_lost_whichever_call_of_the_catalog_fails(
             told = trace.read_text()
             return "(INJECTED)" in told or (fault == _KILL and "killed by SIGKILL" in told)
 
-        written = _write_until(node, has_struck)
+        if (call, number, fault) == _NO_ROOM_FOR_THE_FILE:
+            alone.wait(lambda: "starts again by itself" in node.log_tail(), "it waits for room")
+            written = {}
+        else:
+            written = _write_until(node, has_struck)
 
-        if fault == _ENOSPC and call == "fallocate":  # room is asked for ahead, and again later
+        # Room is asked for ahead, and again later.
+        if (call, number, fault) in (_NO_ROOM_FOR_THE_FILE, ("fallocate", 1, _ENOSPC)):
             alone.stop_node(node)
         else:
             assert process.wait(timeout=30) == (128 + 9 if fault == _KILL else EXIT_DISK)
