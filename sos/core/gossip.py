@@ -18,7 +18,6 @@ from sos.core.messages import LogEnd, NodeReport
 from sos.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
 from sos.raft.members import MemberList
 from sos.raft.quarantine import ONLY_COPY
-from sos.settings import DOMAIN_FLAG
 
 REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
@@ -67,7 +66,6 @@ class Peers:
         self._table: tuple[float, NodeId, dict[str, Any]] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
-        self._domains: dict[NodeId, str] = {}
         self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
         self._log_ends: dict[NodeId, tuple[float, LogEnd]] = {}
         self._whole: set[NodeId] = set()  # connected, and has all that
@@ -84,12 +82,6 @@ class Peers:
             keeps_up=report.applied_index >= due,
         )
         self._levels[peer] = report.level
-        self._domains[peer] = report.settings.get(DOMAIN_FLAG, "")
-
-    def domains(self, nodes: Collection[str], *, but: str) -> tuple[str, ...]:
-        """The `--s3-domain` that each of ``nodes`` last told, sorted."""
-        told = {self._domains.get(NodeId(node), "") for node in nodes}
-        return tuple(sorted(told - {"", but}))
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
         self._log_ends[peer] = (self._clock.monotonic(), end)

@@ -59,7 +59,7 @@ from sos.raft.members import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.node import RaftNode
 from sos.raft.transport import NodeTransport
-from sos.settings import common_settings
+from sos.settings import DOMAIN_FLAG, common_settings
 from sos.telemetry import log
 
 _TICK_S: Final = 0.02
@@ -638,14 +638,16 @@ class Member:
             self._link.push_state(state)
 
     def _other_domains(self) -> tuple[str, ...] | None:
-        """None until those have reported through whom it serves: its leader (which an old list may lack), or a majority."""
+        """None unless those report through whom it serves: its leader (which an old list may lack), or a majority."""
         members, leader = self.raft.members, self.raft.leader
         nodes = members.nodes if leader is None else members.nodes | {leader}
-        heard = {
-            node for node in nodes - {self.node} if self.peers.have_told_levels([NodeId(node)])
+        told = {
+            node: report.settings.get(DOMAIN_FLAG, "")
+            for node in nodes - {self.node}
+            if (report := self.peers.report(NodeId(node))) is not None
         }
-        if leader in heard or members.is_majority({self.node, *heard}):
-            return self.peers.domains(heard, but=self._domain)
+        if leader in told or members.is_majority({self.node, *told}):
+            return tuple(sorted(set(told.values()) - {"", self._domain}))
         return None
 
     def _has_apply_room(self) -> bool:

@@ -112,7 +112,7 @@ class NodeState:
     is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
     takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
     is_clock_off: bool = False  # those of half of the members within reach differ from it
-    # The `--s3-domain` of members, unless it is this node's; None: too few have told theirs yet.
+    # The `--s3-domain` of members, unless it is this node's; None: too few are heard, and the last word stands.
     other_domains: tuple[str, ...] | None = None
 
 
