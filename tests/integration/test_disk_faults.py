@@ -220,8 +220,11 @@ def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) 
     cluster.wait_in_sync()
 
 
-def test_a_leader_with_a_slow_disk_hands_over(cluster: Cluster) -> None:
-    """Scenario 35: 200 ms a sync; within seconds another one leads, and no write that waits for it fails."""
+def test_a_leader_with_a_slow_disk_leads_no_longer(cluster: Cluster) -> None:
+    """Scenario 35: 200 ms a sync; within seconds another one leads, and writes go on.
+
+    Mostly it hands over (``sim/test_sick_disks.py`` demands that); on a busy machine two syncs in a row outlast an election timeout first.
+    """
     leader = cluster.leader()
     other = _followers(cluster)[0]
     with ExitStack() as stack:
@@ -229,8 +232,8 @@ def test_a_leader_with_a_slow_disk_hands_over(cluster: Cluster) -> None:
             stack.enter_context(injected(pid, "fdatasync,fsync:delay_enter=200000"))
         with _load(other) as acknowledged:
             until(lambda: cluster.leader() is not leader, "another one leads", 15.0)
-    assert "core.leader.hands_over" in leader.log_path.read_text()
-    assert acknowledged
+            before = len(acknowledged)
+            until(lambda: len(acknowledged) > before + 1, "writes go on under that one", 15.0)
     check_all(cluster, dict.fromkeys(acknowledged[:3] + acknowledged[-3:], SMALL))
 
 
