@@ -437,11 +437,20 @@ def serve(config: Config) -> int:
     raise_descriptor_limit()
     node = Node(config, SystemLauncher(config), clock)
     node.launcher.open()
+    directory = os.stat(config.node.data)
     supervision = Supervision([node])
     supervision.on_dead = _Reviver(supervision).on_dead
     supervision.listen()
     node.start()
     code = supervision.run()
-    if code == EXIT_DISK:
+    if code == EXIT_DISK and _is_still(directory, config.node.data):
         note_disk_error(config, clock.wall_ms())
     return code
+
+
+def _is_still(directory: os.stat_result, path: str) -> bool:
+    """A disk that was mounted there since the start has not failed; one that cannot be looked at takes no note."""
+    try:
+        return os.path.samestat(directory, os.stat(path))
+    except OSError:
+        return False

@@ -300,10 +300,13 @@ def test_a_node_ends_when_another_directory_takes_the_place_of_its_own(tmp_path:
         cluster.start_node(node)
         cluster.wait(node.status, "it waits for the others")
         assert node.process is not None
+        (tmp_path / "disk" / "blobs").mkdir(parents=True)
+        (tmp_path / "disk" / "blobs" / "scrub").touch()
 
         node.data.rename(tmp_path / "covered")
-        node.data.mkdir()
+        (tmp_path / "disk").rename(node.data)
 
         assert node.process.wait(timeout=10) == EXIT_DISK
         assert "is another directory than at the start" in node.log_tail()
-        assert list(node.data.iterdir()) == []
+        # Nor is that end held against the disk: the second time it would be told to be replaced.
+        assert sorted(path.name for path in node.data.rglob("*")) == ["blobs", "scrub"]
