@@ -12,6 +12,7 @@ import gc
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from math import inf
 from typing import Final
 
@@ -33,6 +34,7 @@ class FreeMemory:
         # Kept open: descriptors may be short at the same time.
         self._figures = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._collected_at = -inf
+        self._last_bytes = 0
 
     def close(self) -> None:
         os.close(self._figures)
@@ -64,5 +66,7 @@ class FreeMemory:
 
     def _held_bytes(self) -> int:
         """Without pages of files, such as the catalog's: the kernel can take those back (proc_pid_statm(5))."""
-        _, resident, of_files, *_ = os.pread(self._figures, 128, 0).split()
-        return (int(resident) - int(of_files)) * _PAGE_BYTES
+        with suppress(OSError):  # the kernel may lack memory for the answer: the last one stands
+            _, resident, of_files, *_ = os.pread(self._figures, 128, 0).split()
+            self._last_bytes = (int(resident) - int(of_files)) * _PAGE_BYTES
+        return self._last_bytes

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -74,3 +75,16 @@ def _fill_blocks(count: int) -> None:
     blocks = [block_buffer(BLOCK_BYTES) for _ in range(count)]
     for block in blocks:
         block[:] = b"x" * BLOCK_BYTES
+
+
+def test_figures_that_cannot_be_read_leave_the_last_answer(tmp_path: Path) -> None:
+    """P18: the watch over connections and every newcomer ask; an error would end their turn."""
+    memory = free_memory.FreeMemory(0, lambda: None)
+    assert memory.is_short()
+    unreadable = os.open(tmp_path, os.O_RDONLY)
+    os.dup2(unreadable, memory._figures)
+    os.close(unreadable)
+
+    assert memory.is_short()
+
+    memory.close()
