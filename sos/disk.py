@@ -263,6 +263,24 @@ def name_exists(path: str | os.PathLike[str]) -> bool:
     return True
 
 
+class DirectoryMark:
+    """Remembers the directory that a path leads to, to tell it from one that a mount puts in its place."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._first: os.stat_result | None = None
+        self.is_replaced()
+
+    def is_replaced(self) -> bool:
+        """No while the path cannot be looked at: that is told where a file is needed."""
+        try:
+            now = os.stat(self._path)
+        except OSError:
+            return False
+        self._first = self._first or now
+        return not os.path.samestat(self._first, now)
+
+
 class SystemLooks:
     """What the machine's file systems tell without being changed: the half of ``Disk`` that a verification shares."""
 

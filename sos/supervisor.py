@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 from sos.admin.stand_in import StandIn
 from sos.clock import Clock, SystemClock
 from sos.config import Config
+from sos.disk import DirectoryMark
 from sos.disk_errors import check_disk_errors, has_room_again, note_disk_error
 from sos.errors import (
     DAMAGE_NOTE_NAME,
@@ -437,20 +438,13 @@ def serve(config: Config) -> int:
     raise_descriptor_limit()
     node = Node(config, SystemLauncher(config), clock)
     node.launcher.open()
-    directory = os.stat(config.node.data)
+    directory = DirectoryMark(config.node.data)
     supervision = Supervision([node])
     supervision.on_dead = _Reviver(supervision).on_dead
     supervision.listen()
     node.start()
     code = supervision.run()
-    if code == EXIT_DISK and _is_still(directory, config.node.data):
+    # A disk that was mounted there since the start has not failed.
+    if code == EXIT_DISK and not directory.is_replaced():
         note_disk_error(config, clock.wall_ms())
     return code
-
-
-def _is_still(directory: os.stat_result, path: str) -> bool:
-    """A disk that was mounted there since the start has not failed; one that cannot be looked at takes no note."""
-    try:
-        return os.path.samestat(directory, os.stat(path))
-    except OSError:
-        return False

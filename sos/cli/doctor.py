@@ -439,10 +439,16 @@ def _unknown_yet(status: dict[str, Any]) -> Iterator[Finding]:
         )
 
 
+def _differences(by_member: dict[str, str]) -> str:
+    """What each member has; empty if all have the same."""
+    if len(set(by_member.values())) < 2:
+        return ""
+    return ", ".join(f"{name} {text or 'none'}" for name, text in sorted(by_member.items()))
+
+
 def _versions(status: dict[str, Any]) -> Iterator[Finding]:
     versions = {row["name"]: row["version"] for row in status["members"] if row.get("version")}
-    if len(set(versions.values())) > 1:
-        listed = ", ".join(f"{name} {version}" for name, version in sorted(versions.items()))
+    if listed := _differences(versions):
         yield Finding(
             severity=Severity.NOTE,
             what=f"the members run different versions: {listed}",
@@ -463,8 +469,7 @@ def _settings(status: dict[str, Any]) -> Iterator[Finding]:
         for flag, text in (row.get("settings") or {}).items():
             by_flag.setdefault(flag, {})[row["name"]] = text
     for flag, texts in by_flag.items():
-        if len(set(texts.values())) > 1:
-            listed = ", ".join(f"{name} {text or 'none'}" for name, text in sorted(texts.items()))
+        if listed := _differences(texts):
             yield Finding(
                 severity=Severity.NOTE,
                 what=f"the members differ in {flag}: {listed}",

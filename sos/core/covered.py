@@ -7,29 +7,27 @@ that one, and overwrite its identity and its vote.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
+from sos.disk import DirectoryMark
 from sos.errors import EXIT_DISK, FatalStop
 
 _LOOK_S: Final = 0.25
 
 
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
-    """For as long as the running loop lives. Raises: OSError."""
+    """For as long as the running loop lives."""
     loop = asyncio.get_running_loop()
-    first = os.stat(path)
+    directory = DirectoryMark(path)
 
     def look() -> None:
         loop.call_later(_LOOK_S, look)
-        with suppress(OSError):  # that is told where a file is needed
-            if not os.path.samestat(first, os.stat(path)):
-                why = (
-                    f"{path} is another directory than at the start, as after a mount or an unmount: see that the "
-                    "right disk is there, and start the node again; what it wrote until now is in the other one"
-                )
-                stop(FatalStop(why, exit_code=EXIT_DISK))
+        if directory.is_replaced():
+            why = (
+                f"{path} is another directory than at the start, as after a mount or an unmount: see that the "
+                "right disk is there, and start the node again; what it wrote until now is in the other one"
+            )
+            stop(FatalStop(why, exit_code=EXIT_DISK))
 
     look()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ssl
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -60,15 +59,16 @@ def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Pat
             assert client.request("PUT", "/logs/a", body=b"kept").status == 200
             assert in_data(others[0], "PUT", "/").status == 200
         odd.kill()
-        with ThreadPoolExecutor(1) as pool:
+        with client_of(odd.s3_port) as early:
             with cluster.paused(others[0]), cluster.paused(others[1]):
                 cluster.start_node(odd)
                 cluster.wait(
                     lambda: odd.log_path.read_text().count("gateway.ready") > 1, "it is open"
                 )
-                early = pool.submit(in_data, odd, "PUT", "/logs/a")  # before it has heard anybody
+                head, _ = early.build("PUT", "/logs/a", headers={"host": "data.s3.test"})
+                early.send(head)  # before it has heard anybody
             cluster.wait_ready()
-            assert early.result().status == 503
+            assert early.receive().status == 503
 
         refused = in_data(odd, "PUT", "/logs/a")
 
