@@ -24,7 +24,7 @@ from sos.core.admission import (
 from sos.core.change_words import Action, Change, ChangeAnswer, ChangeState
 from sos.core.clocks import unchecked_clocks
 from sos.core.newcomers import Newcomer
-from sos.core.places import move_advice, moved
+from sos.core.places import is_out_of_reach, move_advice, moved
 from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
@@ -337,6 +337,11 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
         if member.node in situation.connected and (says is None or says.address == address):
             return _done(f"{name} is at {address}")
         return _done(f"{name} is at {address}; start it with --listen {address}")
+    if is_out_of_reach(member, address, situation):
+        return _refused(
+            f"{address} is an address that only its own machine reaches: name the one at which the others reach "
+            f"{name}; if all run on one machine, first start it with --listen {address}"
+        )
     return _working(
         f"{name} is to move to {address}",
         ProposeList(

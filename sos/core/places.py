@@ -33,6 +33,18 @@ def moved(member: Member, address: str) -> Member:
     return replace(member, address=address, blob_address=blob, s3_address=follow(member.s3_address))
 
 
+def is_out_of_reach(member: Member, address: str, situation: Situation) -> bool:
+    """Whether a move to ``address`` would hide ``member`` from the others. One that says it runs there is meant to."""
+    says = situation.relocated.get(NodeId(member.node))
+    members = situation.members.members
+    return (
+        is_loopback(address)
+        and len(members) > 1
+        and not any(is_loopback(one.address) for one in members)
+        and (says is None or says.address != address)
+    )
+
+
 def follow(situation: Situation) -> Step | None:
     """A member says that it takes blobs or S3 requests elsewhere than the list has it, for example after a move."""
     for member in situation.members.members:

@@ -901,6 +901,20 @@ def test_nobody_moves_to_a_host_without_an_address(
     assert (answer["reason"] == told) == (state == "refused")
 
 
+def test_a_member_moves_to_loopback_only_once_it_runs_there() -> None:
+    """A leader that listens everywhere answers its own call at 127.0.0.1, where no other machine finds it."""
+    move = Change(action=Action.MOVE, name="n1", address="127.0.0.1:7000")
+    answer = judge(move, _situation("n1", "n2", "n3")).answer
+    assert answer.state is ChangeState.REFUSED
+    assert "only its own machine reaches" in answer.reason
+    says = replace(_newcomer("n1")["newcomers"][_node("n1")], address=move.address)
+    first = _proposed(move, _situation("n1", "n2", "n3", relocated={says.node: says}))
+    second = _proposed(
+        replace(move, name="n2", address="127.0.0.1:7010"), _situation(members=first)
+    )
+    assert [one.address for one in second.members][:2] == ["127.0.0.1:7000", "127.0.0.1:7010"]
+
+
 def _requests_without_leader() -> ChangeRequests:
     class Alone:
         is_leader = False
