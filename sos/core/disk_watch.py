@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from sos.disk_sizes import DiskSizes, free_bytes
+from sos.errors import is_shortage
 
 _RELEASE_FACTOR: Final = 1.25  # low ends only when clearly above the reserve: no flapping
 _TIGHT_FACTOR: Final = 2.0
@@ -24,8 +27,9 @@ class DiskWatch:
 
     def look(self) -> bool:
         """Look again; True when ``is_low`` changed."""
-        space = os.statvfs(self._path)
-        self.total_bytes = space.f_blocks * space.f_frsize
+        with _unless_short():
+            space = os.statvfs(self._path)
+            self.total_bytes = space.f_blocks * space.f_frsize
         factor = _RELEASE_FACTOR if self.is_low else 1.0
         was_low, self.is_low = self.is_low, self.room_bytes() < self._reserve_bytes * factor
         return was_low != self.is_low
@@ -55,6 +59,17 @@ class DiskWatch:
         return self.free_bytes < self.floor_bytes
 
     def room_bytes(self) -> int:
-        """Free bytes now. Never remembered: a foreign process fills a small disk within milliseconds."""
-        self.free_bytes = free_bytes(self._path)
+        """Free bytes now. Asked each time: a foreign process fills a small disk within milliseconds."""
+        with _unless_short():
+            self.free_bytes = free_bytes(self._path)
         return self.free_bytes
+
+
+@contextmanager
+def _unless_short() -> Iterator[None]:
+    """The kernel may lack memory for an answer: the last one stands."""
+    try:
+        yield
+    except OSError as error:
+        if not is_shortage(error):
+            raise

@@ -298,8 +298,15 @@ class RaftNode:
             self._candidacy.leader_is_gone()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
-        """Append ``payload`` to the log; ``done`` is called once, perhaps at once. Leader only."""
-        if self._core.is_leader() and not self._has_entry_room():
+        """Append ``payload`` to the log; ``done`` is called once, perhaps at once. Leader only.
+
+        Raises: FatalStop.
+        """
+        try:
+            is_full = self._core.is_leader() and not self._has_entry_room()
+        except OSError as error:  # as in a turn: whoever waits for ``done`` would do so for ever
+            raise FatalStop(f"raft: {error}", exit_code=EXIT_DISK) from error
+        if is_full:
             done(Refused(reason=RefusedReason.QUEUE_FULL))
             return
         if self._proposals.add(payload, done):

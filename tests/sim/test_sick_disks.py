@@ -16,7 +16,7 @@ from sos.catalog import upload_writer
 from sos.catalog.environment import read_pointer
 from sos.catalog.model import Stored, StoredHeaders, WriteCondition
 from sos.core.table import member_views
-from sos.errors import StorageFull, Unavailable
+from sos.errors import EXIT_DISK, FatalStop, StorageFull, Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB
 from sos.service.requests import CreateUploadRequest
@@ -420,3 +420,33 @@ def test_a_file_that_there_is_no_memory_to_look_at_is_not_gone(
         told = warnings(run.machine)
 
     assert told == []
+
+
+def test_free_space_that_there_is_no_memory_to_ask_for_is_as_it_was(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: followers ended, and a leader lost one of its places for entries each time, until none was left."""
+    machines = run.roles()
+    lives = [machine.life for machine in machines]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "statvfs", failing(errno.ENOMEM))
+        run.put("meanwhile", 100)
+        run.cluster.world.run_for(1.5)
+
+    assert "meanwhile" in run.stored
+    assert [machine.life for machine in machines] == lives
+
+
+def test_a_leader_whose_disk_cannot_tell_its_free_space_ends(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As a follower does. It went on leading, and after eight such errors never proposed again."""
+    leader, _, _ = run.roles()
+    assert leader.member is not None
+    monkeypatch.setattr(os, "statvfs", failing(errno.EIO))
+
+    with pytest.raises(FatalStop) as raised:
+        leader.member.raft.propose(b"an entry", lambda _: None)
+
+    assert raised.value.exit_code == EXIT_DISK
