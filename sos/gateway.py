@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Executor, ThreadPoolExecutor
+from concurrent.futures import Executor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -60,6 +60,7 @@ from sos.link.client import JobProgress
 from sos.link.path import LinkAddress
 from sos.link.protocol import Job
 from sos.memory_sizes import MemorySizes, sizes_for
+from sos.pool import Pool
 from sos.raft.quarantine import has_only_copy
 from sos.s3.app import S3App
 from sos.s3.checksums import new_hasher
@@ -191,6 +192,7 @@ async def _run(inheritance: Inheritance) -> None:
     config = inheritance.config
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
+    loop.set_default_executor(Pool())
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)
@@ -524,7 +526,7 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
 
 def _open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> None:
     """Let the S3 port serve requests."""
-    executor = ThreadPoolExecutor(_HASH_THREADS, thread_name_prefix="hash")
+    executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
     cases = open_use_cases(gateway, stack, executor)
     gate = Gate(gateway.access, region=settings.region, clock=gateway.clock)

@@ -33,7 +33,7 @@ from sos.catalog.model import BlobId
 from sos.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.disk import Disk, Lock, SystemDisk, is_no_space
 from sos.disk_sizes import free_bytes
-from sos.errors import Corruption, DiskFull, FatalStop, StartRefused, shortage_of
+from sos.errors import Corruption, DiskFull, FatalStop, StartRefused, Unavailable, shortage_of
 from sos.failpoints import hit
 from sos.limits import BLOB_RESERVE_BYTES
 from sos.siblings import Siblings
@@ -418,7 +418,7 @@ class BlobFiles:
         """For ever, in every process: no other may touch its temporary files while it lives."""
         while True:
             await asyncio.sleep(_DISCARD_S)
-            with suppress(MemoryError, RuntimeError):  # no thread to be had now
+            with suppress(MemoryError, Unavailable):  # no thread to be had now
                 await self.discard_again()
 
     async def discard_again(self) -> None:

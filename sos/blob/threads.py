@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
 from sos.errors import FatalStop, shortage_of
+from sos.pool import Pool
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -18,7 +18,7 @@ class DiskThreads:
     """Threads for one process. ``on_fatal`` is called in the thread that met the error."""
 
     def __init__(self, *, count: int, name: str, on_fatal: Callable[[FatalStop], None]) -> None:
-        self._pool = ThreadPoolExecutor(max_workers=count, thread_name_prefix=name)
+        self._pool = Pool(max_workers=count, thread_name_prefix=name)
         self._on_fatal = on_fatal
         self._unfinished: dict[object, float] = {}  # jobs and since when, the oldest first
 

@@ -499,7 +499,7 @@ class Scrub:
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))
-            except (MemoryError, RuntimeError) as error:  # the latter: no thread could be started
+            except MemoryError as error:
                 log.error("scrub.unseen", why=repr(error))
             await asyncio.sleep(_LOOK_S)
 

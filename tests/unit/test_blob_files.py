@@ -27,6 +27,7 @@ from sos.disk import SystemDisk
 from sos.errors import EXIT_DISK, Corruption, DiskFull, FatalStop, Unavailable
 from sos.limits import BLOCK_BYTES, KIB, MIB
 from tests.faults.calls import failing
+from tests.faults.threads import no_new_threads
 
 T = TypeVar("T")
 
@@ -834,3 +835,26 @@ def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
         with pytest.raises(asyncio.CancelledError):
             bed.run(copy())
     assert bed.temporary() == []
+
+
+def test_a_write_for_which_no_thread_can_be_started_is_not_done_later(bed: Bed) -> None:
+    """Scenario 45: it was told as a bug, and the next thread stored the blob that nobody waited for."""
+    with no_new_threads(), pytest.raises(Unavailable, match="out of threads"):
+        bed.run(bed.put(blob(1), b"x"))
+
+    bed.run(bed.put(blob(2), b"x"))
+    bed.files.close()
+    assert not bed.file(blob(1)).exists()
+
+
+def test_writes_share_the_threads_that_there_are(bed: Bed) -> None:
+    """Scenario 45: one that was told to have failed went on all the same, beside whatever came after it."""
+    bed.run(bed.put(blob(0), b"x"))
+    data = body(2 * MIB)
+
+    async def put_all() -> None:
+        await asyncio.gather(*(bed.put(blob(number), data) for number in (1, 2, 3)))
+
+    with no_new_threads():
+        bed.run(put_all())
+        assert [bed.run(bed.get(blob(number))) for number in (1, 2, 3)] == [data] * 3
