@@ -120,10 +120,14 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast(asyncio.Transport, transport)  # uvloop's is none of its subclasses
         self._transport = transport
-        raw = transport.get_extra_info("socket")
-        if raw is not None:
-            told = raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-            self.pid, _, _ = _CREDENTIALS.unpack(told)
+        try:
+            if (raw := transport.get_extra_info("socket")) is not None:
+                told = raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+                self.pid, _, _ = _CREDENTIALS.unpack(told)
+        except (
+            OSError
+        ):  # uvloop would leave the connection open and unread; so the gateway comes again
+            self.hang_up()
 
     def data_received(self, data: bytes) -> None:
         try:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -20,6 +22,7 @@ from sos.errors import OutcomeUnknown, Unavailable
 from sos.link import CoreLink, NodeState
 from sos.link.path import LinkAddress
 from sos.link.protocol import Answer, FrameBuffer, Kind, encode_frame, encode_state
+from sos.link.server import Connection, LinkHandler, LinkServer
 
 COMMAND = CreateBucket(access_key=AccessKeyId("a"), bucket="bucket", created_ms=1)
 OK = encode_result(Done())
@@ -347,5 +350,44 @@ def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None
         finally:
             await link.close()
             script.close()
+
+    uvloop.run(scenario())
+
+
+class Porter:
+    """As much of a core as a gateway meets that only says hello."""
+
+    def on_gateway(self, connection: Connection) -> None: ...
+
+    def on_gateway_lost(self, connection: Connection) -> None: ...
+
+
+def test_a_gateway_whose_process_id_cannot_be_had_connects_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: the core neither read from that connection nor closed it, and the node never served again."""
+
+    real = socket.socket.getsockopt
+
+    def fail_once(sock: socket.socket, level: int, option: int, *size: int) -> object:
+        if option != socket.SO_PEERCRED:
+            return real(sock, level, option, *size)
+        monkeypatch.undo()
+        raise OSError(errno.ENOMEM, "Cannot allocate memory")
+
+    async def scenario() -> None:
+        address = LinkAddress(str(tmp_path))
+        server = LinkServer(address=address, token="t", handler=cast(LinkHandler, Porter()))
+        await server.start()
+        server.push_state(NodeState(is_formed=True))
+        link = CoreLink(address=address, gateway=0, token="t", clock=SystemClock(), ids=SystemIds())
+        monkeypatch.setattr(socket.socket, "getsockopt", fail_once)
+        link.start()
+        try:
+            await asyncio.wait_for(link.wait_formed(), 5)
+            assert [connection.pid for connection in server.connections] == [os.getpid()]
+        finally:
+            await link.close()
+            await server.close()
 
     uvloop.run(scenario())
