@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from sos.admin.http import HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_HEADER, CHALLENGE_PATH, SIGNATURE_HEADER, Challenges
 from sos.clock import Clock, IdSource
-from sos.errors import OutcomeUnknown, Unavailable
+from sos.errors import OutcomeUnknown, Unavailable, shortage_of
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
 _NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
@@ -146,6 +146,10 @@ class AdminServer:
             return _json(503, {"error": str(error)}, ("Retry-After", "1"))
         except OutcomeUnknown as error:
             return _json(500, {"error": f"perhaps done: {error}"})
+        except OSError as error:
+            if request.method not in ("GET", "HEAD") or (shortage := shortage_of(error)) is None:
+                raise
+            return _json(503, {"error": str(shortage)}, ("Retry-After", "1"))
 
     async def _route(self, request: Request) -> Response:
         method, path = request.method, request.path

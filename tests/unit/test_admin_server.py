@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
 import socket
 from collections.abc import Callable
@@ -56,6 +57,9 @@ class Core:
             KeyRow(access_key=name, root=False, enabled=True, prefixes=(_HOSTILE,))
             for name in later[:1]
         ]
+
+    async def scrape(self) -> bytes:
+        raise OSError(errno.EMFILE, "Too many open files")
 
     def taken_out(self) -> list[str]:
         return []
@@ -330,3 +334,11 @@ def test_an_answer_that_drips_is_given_up(begun: bytes) -> None:
             assert len(sent) < 500
 
     asyncio.run(scenario())
+
+
+def test_a_read_that_meets_a_shortage_is_to_be_repeated() -> None:
+    """Scenario 44: the first scrape opens the files of a library; that was logged as a bug."""
+    answer = _at(Node().serve, lambda at: ask(at, "GET", "/metrics"))
+
+    assert answer.status == 503
+    assert "out of file descriptors" in answer.words
