@@ -124,9 +124,8 @@ class Connection(asyncio.Protocol):
             if (raw := transport.get_extra_info("socket")) is not None:
                 told = raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
                 self.pid, _, _ = _CREDENTIALS.unpack(told)
-        except (
-            OSError
-        ):  # uvloop would leave the connection open and unread; so the gateway comes again
+        except OSError:
+            # uvloop would leave the connection open and unread; so the gateway comes again.
             self.hang_up()
 
     def data_received(self, data: bytes) -> None:
