@@ -124,7 +124,8 @@ class BarrierQuestions:
     again_s: float
     pause_s: float  # after "no answer", so that asking does not go round at the speed of the link
     _waiting: list[LocalBarrier] = field(default_factory=list)
-    _asked: list[LocalBarrier] = field(default_factory=list)
+    # Each with the first question that was asked after it came.
+    _asked: list[tuple[int, LocalBarrier]] = field(default_factory=list)
     _not_before_s: float = float("-inf")
     _again_at_s: float = float("inf")
     _term: int = 0  # of the leader that is asked
@@ -143,22 +144,21 @@ class BarrierQuestions:
             self.put_back()
 
     def next_question(self, *, now_s: float) -> int | None:
-        """The number of a question to ask now; an old one without answer is given up."""
-        if self._asked and now_s >= self._again_at_s:
-            self._waiting = self._asked + self._waiting
-            self._asked = []
-        if self._asked or not self._waiting or now_s < self._not_before_s:
+        """The number of a question to ask now; none beside a young one without answer."""
+        if self.idle or now_s < self._not_before_s or (self._asked and now_s < self._again_at_s):
             return None
         self.seq += 1
-        self._asked, self._waiting, self._again_at_s = self._waiting, [], now_s + self.again_s
+        self._asked += [(self.seq, waiter) for waiter in self._waiting]
+        self._waiting, self._again_at_s = [], now_s + self.again_s
         return self.seq
 
     def answered(self, seq: int) -> list[LocalBarrier]:
-        """Those who asked question ``seq``; none if it was given up."""
-        if seq != self.seq:
+        """Those who came before question ``seq``, also if it was repeated since: a far leader's answers are all late."""
+        if seq > self.seq:
             return []
-        asked, self._asked = self._asked, []
-        return asked
+        served = [waiter for first, waiter in self._asked if first <= seq]
+        del self._asked[: len(served)]
+        return served
 
     def unanswered(self, seq: int, *, now_s: float) -> None:
         """The leader of question ``seq`` is none: ask again after a pause."""
@@ -168,19 +168,22 @@ class BarrierQuestions:
 
     def put_back(self) -> None:
         """No answer will come to the present question: ask again."""
-        self._waiting = self._asked + self._waiting
-        self._asked = []
+        self._waiting = self.take_all()
         self.seq += 1  # a late answer is answer to nothing
 
     def take_all(self) -> list[LocalBarrier]:
         """Everybody who waits."""
-        waiters, self._asked, self._waiting = self._asked + self._waiting, [], []
+        waiters = self._all()
+        self._asked, self._waiting = [], []
         return waiters
 
     def drop(self, is_late: Callable[[LocalBarrier], bool]) -> list[LocalBarrier]:
         """Take out those who wait too long."""
-        late = [waiter for waiter in self._asked + self._waiting if is_late(waiter)]
+        late = [waiter for waiter in self._all() if is_late(waiter)]
         if late:
-            self._asked = [waiter for waiter in self._asked if not is_late(waiter)]
+            self._asked = [(first, waiter) for first, waiter in self._asked if not is_late(waiter)]
             self._waiting = [waiter for waiter in self._waiting if not is_late(waiter)]
         return late
+
+    def _all(self) -> list[LocalBarrier]:
+        return [waiter for _, waiter in self._asked] + self._waiting

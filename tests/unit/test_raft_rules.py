@@ -183,7 +183,7 @@ def _nobody(index: int | None) -> None:
 
 
 def test_a_question_is_asked_once_and_again() -> None:
-    """One question at a time; without an answer it is asked anew, and the late answer counts for nothing."""
+    """One question at a time; without an answer it is asked anew. What was refused has no answer."""
     questions = BarrierQuestions(seq=5, again_s=1.0, pause_s=0.1)
     waiter = LocalBarrier(_nobody, 3.0)
     questions.add(waiter)
@@ -191,12 +191,27 @@ def test_a_question_is_asked_once_and_again() -> None:
     assert questions.next_question(now_s=0.9) is None
     assert questions.next_question(now_s=1.0) == 7
 
-    assert questions.answered(6) == []
     questions.unanswered(7, now_s=1.0)
+    assert questions.answered(6) == []
     assert questions.answered(7) == []
     assert questions.next_question(now_s=1.05) is None
     assert questions.next_question(now_s=1.1) == 9
     assert questions.answered(9) == [waiter]
+    assert questions.idle
+
+
+def test_a_late_answer_serves_those_who_came_before_its_question() -> None:
+    """From a far leader every answer is late. Who came after the question may know of a newer write (P8)."""
+    questions = BarrierQuestions(seq=5, again_s=1.0, pause_s=0.1)
+    first, second, third = (LocalBarrier(_nobody, deadline_s) for deadline_s in (3.0, 4.0, 5.0))
+    for number, waiter in enumerate((first, second, third)):
+        questions.add(waiter)
+        assert questions.next_question(now_s=float(number)) == 6 + number
+
+    assert questions.answered(9) == []  # of a former life
+    assert questions.answered(6) == [first]
+    assert questions.answered(6) == []
+    assert questions.answered(8) == [second, third]
     assert questions.idle
 
 
