@@ -50,7 +50,7 @@ SERVED: Final = "outgoing"  # below DATA/catalog
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
 _COPY_S_MAX: Final = 600.0  # a copy of 100 GiB at 200 MiB/s
-_ATTEMPTS_MAX: Final = 8
+_ATTEMPTS_MAX: Final = 8  # in a row that bring nothing: a copy over a thin link takes hours
 _PAUSE_S: Final = 0.5
 _GIVEN_UP_S: Final = 60.0  # a copy that was not read for so long goes when another one is wanted
 _SIZE_KEPT_S: Final = 300.0  # of a copy that found no room; deletes may have made it smaller since
@@ -241,8 +241,9 @@ class SnapshotFetcher:
         return {"path": str(path)}
 
     async def _copy(self, peer: PeerAddress, token: str, descriptor: int) -> None:
-        offset, size_bytes = 0, -1
-        for attempt in range(1, _ATTEMPTS_MAX + 1):
+        offset, size_bytes, attempts = 0, -1, 0
+        while attempts < _ATTEMPTS_MAX:
+            attempts += 1
             try:
                 target = f"{ROUTE}{token}?offset={offset}"
                 async with self._peers.call(
@@ -255,6 +256,8 @@ class SnapshotFetcher:
                             asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
+                        if piece:
+                            attempts = 0
                         if offset % COPY_SYNC_BYTES < len(piece):
                             await to_its_end(asyncio.to_thread(os.fdatasync, descriptor))
                         hit("resync.catalog.half")
@@ -264,7 +267,7 @@ class SnapshotFetcher:
                 self._too_large = (asyncio.get_running_loop().time(), size_bytes)
                 raise
             except Unavailable as error:
-                if attempt == _ATTEMPTS_MAX:
+                if attempts == _ATTEMPTS_MAX:
                     raise
                 log.warning("snapshot.fetch.resumed", peer=peer.node, offset=offset, why=str(error))
             # Each piece was found right; only the end was lost, if anything.

@@ -322,8 +322,9 @@ def _fetcher(
         ((), [0]),
         ((1_000_000, 0, 2_500_000), [0, 1_000_000, 1_000_000, 2_500_000]),
         ((len(COPY),), [0]),
+        ((*[500_000] * 5, *[1_000_000] * 5), [0, *[500_000] * 5, *[1_000_000] * 5]),
     ],
-    ids=["whole", "three cuts", "only the end lost"],
+    ids=["whole", "three cuts", "only the end lost", "many cuts on a long way"],
 )
 def test_a_fetch_resumes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cuts: tuple[int, ...], offsets: list[int]
