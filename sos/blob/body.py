@@ -8,7 +8,7 @@ from sos.blob.connection import Connection, data_of, deadline
 from sos.blob.peer_errors import Damaged
 from sos.blob.wire import Frame, WireError, decode_end
 from sos.checksum import combine_crc64nvme
-from sos.limits import PEER_BODY_IDLE_S_MAX, PEER_CONNECT_S_MAX
+from sos.limits import PEER_CONNECT_S_MAX
 
 
 class IncomingBody:
@@ -27,8 +27,7 @@ class IncomingBody:
         """
         size_bytes, crc64 = 0, 0
         while not self.is_complete:
-            async with deadline(PEER_BODY_IDLE_S_MAX):
-                kind, payload = await self._connection.read_frame()
+            kind, payload = await self._connection.read_while_moving()
             match kind:
                 case Frame.DATA:
                     data, crc = data_of(payload)

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections import deque
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Final, cast
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Final, TypeVar, cast
 
 from sos.blob.aligned import aligned_buffer
 from sos.blob.peer_errors import PeerUnreachable
@@ -26,9 +26,10 @@ from sos.blob.wire import (
     length_max,
 )
 from sos.checksum import crc64nvme
-from sos.limits import KIB, MIB
+from sos.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
 
 Buffer = bytes | bytearray | memoryview
+_Result = TypeVar("_Result")
 _CORE_HELLO: Final = b"SOSN"  # how a core begins that dialed here by mistake (sos.raft.handshake)
 # Longer than the hello that it waits for, so it knows that this is no node port. Other strangers hear nothing.
 _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
@@ -39,6 +40,8 @@ _UNREAD_OF_STRANGER_MAX: Final = 2
 _BUFFER_BYTES: Final = 32 * KIB
 _RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP slows the sender
 _SENDING_BYTES_MAX: Final = 1 * MIB
+_MOVING_BYTES_MIN: Final = 32 * KIB  # a body that gets less far stands still
+_LOOK_S: Final = 1.0
 # Keepalive (RFC 9293 3.8.4): who only waits for an answer hears nothing of a machine that lost power, even once it is back.
 # A probe every 5 s; a minute without an answer to any ends the connection.
 _SOCKET_OPTIONS: Final = (
@@ -215,6 +218,10 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.resume_reading()
         return Frame(kind), payload
 
+    async def read_while_moving(self) -> tuple[Frame, memoryview]:
+        """As ``read_frame``, for as long as its bytes come."""
+        return await _while_moving(self.read_frame, lambda: self._filled)
+
     async def read_sealed(self, *expected: Frame) -> tuple[Frame, bytes]:
         """The next frame, which must be sealed and of an ``expected`` type. Raises: as ``read_frame``."""
         kind, payload = await self.read_frame()
@@ -242,12 +249,20 @@ class Connection(asyncio.BufferedProtocol):
 
         ``data`` must not change until it was sent.
         """
+        self.queue_data(data, crc)
+        await self.drain()
+
+    def queue_data(self, data: Buffer, crc: int) -> None:
+        """As ``write_data``; the caller drains."""
         if not self.is_closing:
             assert self._transport is not None
             head = FRAME_HEAD.pack(Frame.DATA, CRC.size + len(data)) + CRC.pack(crc)
             self._transport.write(head)
             self._transport.write(data)
-        await self.drain()
+
+    async def drain_while_moving(self) -> None:
+        """As ``drain``, for as long as the socket takes bytes."""
+        await _while_moving(self.drain, lambda: self.unsent_bytes)
 
     async def drain(self) -> None:
         """Until the socket took enough of what was queued. Raises: PeerUnreachable."""
@@ -295,6 +310,21 @@ async def deadline(seconds: float) -> AsyncIterator[None]:
             yield
     except TimeoutError as error:
         raise PeerUnreachable("no answer in time") from error
+
+
+async def _while_moving(
+    wait: Callable[[], Awaitable[_Result]], position: Callable[[], int]
+) -> _Result:
+    """On a thin link one block takes longer than a peer may be silent. Raises: PeerUnreachable when ``position`` stands still."""
+    mark, idle_s = position(), 0.0
+    while idle_s < PEER_BODY_IDLE_S_MAX:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_LOOK_S):
+                return await wait()
+        idle_s += _LOOK_S
+        if abs(position() - mark) >= _MOVING_BYTES_MIN:
+            mark, idle_s = position(), 0.0
+    raise PeerUnreachable("no answer in time")
 
 
 def _wake(waiter: asyncio.Future[None] | None) -> None:

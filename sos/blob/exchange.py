@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from urllib.parse import parse_qsl, urlsplit
 
 from sos.blob.body import IncomingBody
-from sos.blob.connection import Buffer, Connection, deadline
+from sos.blob.connection import Buffer, Connection
 from sos.blob.wire import (
     AnswerHead,
     Frame,
@@ -18,7 +18,7 @@ from sos.blob.wire import (
 from sos.catalog.model import NodeId
 from sos.checksum import combine_crc64nvme
 from sos.errors import Corruption, Unavailable
-from sos.limits import DRAIN_BYTES_MAX, PEER_BODY_IDLE_S_MAX
+from sos.limits import DRAIN_BYTES_MAX
 
 
 class PeerExchange:
@@ -74,16 +74,15 @@ class PeerExchange:
         sent_bytes, sent_crc = 0, 0
         try:
             async for data, crc in pieces:
-                async with deadline(PEER_BODY_IDLE_S_MAX):
-                    await self._connection.write_data(data, crc)
+                self._connection.queue_data(data, crc)
+                await self._connection.drain_while_moving()
                 sent_crc = combine_crc64nvme(sent_crc, crc, len(data)) if sent_bytes else crc
                 sent_bytes += len(data)
         except (Corruption, Unavailable, OSError) as error:
             self._connection.write_frame(Frame.ABORT, type(error).__name__.encode())
             raise
         self._connection.write_sealed(Frame.END, encode_end(sent_bytes, sent_crc))
-        async with deadline(PEER_BODY_IDLE_S_MAX):
-            await self._connection.drain()
+        await self._connection.drain_while_moving()
 
     def _write_answer(self, head: AnswerHead) -> None:
         assert not self.is_answered
