@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from typing import Final
 
 from sos.blob.connection import Connection, data_of, deadline
 from sos.blob.peer_errors import Damaged
 from sos.blob.wire import Frame, WireError, decode_end
 from sos.checksum import combine_crc64nvme
 from sos.limits import PEER_CONNECT_S_MAX
+
+_WHY_BYTES_MAX: Final = 40  # the name of an error
 
 
 class IncomingBody:
@@ -42,7 +45,8 @@ class IncomingBody:
                     self.is_complete = True
                 case Frame.ABORT if self._voidable:
                     self.is_complete = True
-                    raise Damaged("the peer found its copy damaged")
+                    why = bytes(payload[:_WHY_BYTES_MAX]).decode("ascii", "replace")
+                    raise Damaged(f"the peer broke off its answer: {why}")
                 case _:
                     raise WireError(f"unexpected frame {kind.name}")
 

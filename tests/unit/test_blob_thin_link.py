@@ -10,7 +10,7 @@ import pytest
 from sos.blob.body import IncomingBody
 from sos.blob.connection import Buffer, Connection
 from sos.blob.exchange import PeerExchange
-from sos.blob.peer_errors import PeerUnreachable
+from sos.blob.peer_errors import Damaged, PeerUnreachable
 from sos.blob.wire import CRC, FRAME_HEAD, Frame, RequestHead, Seal
 from sos.catalog.model import NodeId
 from sos.checksum import crc64nvme
@@ -110,3 +110,14 @@ def test_a_block_may_take_minutes(end: End) -> None:
 def test_a_block_that_stands_still_or_drips_is_given_up(end: End, bytes_s: int) -> None:
     with pytest.raises(PeerUnreachable):
         _run(end, [16 * KIB] * 8 + [bytes_s] * int(PEER_BODY_IDLE_S_MAX + 3))
+
+
+def test_an_answer_that_is_broken_off_says_why() -> None:
+    """A member that is far behind passes no barrier, and ends a resync so: nobody is to look for damage then."""
+
+    async def receive(link: Link) -> None:
+        link.coming = memoryview(FRAME_HEAD.pack(Frame.ABORT, 10) + b"NoMajority")
+        await anext(IncomingBody(link.connection, expected=True, voidable=True).pieces())
+
+    with pytest.raises(Damaged, match="broke off its answer: NoMajority"):
+        _run(receive, [KIB, 0])
