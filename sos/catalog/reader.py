@@ -16,7 +16,7 @@ from sos.catalog.environment import (
     read_pointer,
 )
 from sos.catalog.views import View, open_view
-from sos.errors import SosError
+from sos.errors import SosError, shortage_of
 
 _REOPENS_MAX = 10
 
@@ -44,7 +44,7 @@ class CatalogReader:
     def view(self, index: int = 0, generation: int = 0) -> View:
         """A view with applied index at least ``index``, or of a newer generation than ``generation``.
 
-        Raises: ViewBehind; Corruption; Unavailable: no slot for another reader.
+        Raises: ViewBehind; Corruption; Unavailable: no slot for another reader, no descriptor or no memory.
         """
         view = self._begin()
         if self._generation >= generation and view.applied_index >= index:
@@ -59,10 +59,15 @@ class CatalogReader:
         raise ViewBehind(f"index {index} is not applied yet")
 
     def refresh(self) -> bool:
-        """Adopt another generation if the pointer names one; whether it did. Raises: Corruption."""
-        if read_pointer(self._directory) == self._generation:
-            return False
-        self._generation, self._environment = self._open_current()
+        """Adopt another generation if the pointer names one; whether it did. Raises: Corruption, Unavailable."""
+        try:
+            if read_pointer(self._directory) == self._generation:
+                return False
+            self._generation, self._environment = self._open_current()
+        except OSError as error:
+            if (shortage := shortage_of(error)) is None:
+                raise
+            raise shortage from error
         return True
 
     def copy_snapshot(self, file: str | Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import stat
@@ -42,6 +43,7 @@ from sos.errors import (
 from sos.packing import pack
 from sos.service.upkeep import _unnamed
 from tests.faults import tmpfs
+from tests.faults.calls import failing
 from tests.faults.capabilities import needs
 from tests.faults.readers import reading
 from tests.faults.rot import write_over
@@ -1023,6 +1025,18 @@ def test_what_lmdb_tells_a_reader(
     with pytest.raises(expected):
         CatalogReader(path)
     reader.close()
+
+
+def test_a_reader_without_a_descriptor_for_the_pointer_is_asked_again(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 44: after a new generation, requests got 500 and the scrub stopped telling what is damaged."""
+    CatalogStore.create(path, formation()).close()
+    with closing(CatalogReader(path)) as reader:
+        monkeypatch.setattr(Path, "read_bytes", failing(errno.EMFILE))
+
+        with pytest.raises(Unavailable, match="out of file descriptors"):
+            reader.view(generation=2)
 
 
 def test_a_reader_of_no_catalog_says_so(path: Path) -> None:
