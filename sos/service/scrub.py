@@ -499,8 +499,8 @@ class Scrub:
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))
-            except MemoryError as error:
-                log.error("scrub.unseen", why=repr(error))
+            except Exception:  # noqa: BLE001 - a worker loop: status would keep its last figures, and nobody tell
+                log.error("scrub.unseen", exc_info=True)
             await asyncio.sleep(_LOOK_S)
 
     async def _look_at_owed(self) -> None:

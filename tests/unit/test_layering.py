@@ -441,7 +441,7 @@ def test_broad_excepts_stand_where_they_may() -> None:
     And `sos prove`, where Python's own exit code would accuse the store.
     """
     allowed = {"sos.s3.app", "sos.blob.peer", "sos.link.client", "sos.admin.http", "sos.raft.node"}
-    allowed |= {"sos.service.upkeep", "sos.service.rotten", "sos.cli.prove"}
+    allowed |= {"sos.service.upkeep", "sos.service.rotten", "sos.service.scrub", "sos.cli.prove"}
     wrong = [
         module.name
         for module in MODULES.values()

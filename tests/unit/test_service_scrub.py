@@ -554,6 +554,29 @@ def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
     assert bed.reports[0]["damaged_blobs"] == 1199
 
 
+def test_a_look_at_the_finds_that_fails_is_not_the_last(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Status and `sos doctor` kept the count of damaged blobs from before, and no line told."""
+    monkeypatch.setattr("sos.service.scrub._LOOK_S", 0.0)
+    errors = [OSError(errno.ESTALE, "Stale file handle")]
+
+    async def work() -> None:
+        told = asyncio.Event()
+
+        def report(_: dict[str, Any]) -> None:
+            if errors:
+                raise errors.pop()
+            told.set()
+
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
+        await asyncio.wait_for(told.wait(), 5.0)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    bed.run(work())
+
+
 def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
     """A copy on its way, and one forgotten between page and read, are not reported."""
 
