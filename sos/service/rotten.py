@@ -18,7 +18,7 @@ _PASSES_MAX: Final = 30
 
 async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
     """If ``catalog``, the directory, has the mark. What stays rotten while a majority answers is reported as damage."""
-    if not suspicion.has_rotten_bodies(catalog):
+    if not await _is_marked(catalog):
         return
     log.error("service.rotten.found")
     for _ in range(_PASSES_MAX):
@@ -29,6 +29,16 @@ async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
         await asyncio.sleep(_AGAIN_S)
     assert bad is not None
     access.damaged(bad)
+
+
+async def _is_marked(catalog: Path) -> bool:
+    """Asked until there is an answer: with the mark this node is not in sync."""
+    while True:
+        try:
+            return suspicion.has_rotten_bodies(catalog)
+        except (OSError, MemoryError) as error:
+            log.error("service.rotten.failed", why=repr(error))
+        await asyncio.sleep(_AGAIN_S)
 
 
 async def _pass(access: CatalogAccess) -> BadRow | None:

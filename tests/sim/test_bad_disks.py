@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from collections.abc import Callable, Sequence
@@ -12,6 +13,7 @@ from typing import Any, Final
 
 import pytest
 
+from sos import suspicion
 from sos.blob.layout import blob_path
 from sos.catalog.environment import DATA_FILE
 from sos.catalog.model import StoredHeaders
@@ -412,6 +414,27 @@ def test_who_started_with_a_rotten_small_body_is_in_sync_only_once_it_is_whole(
 
     assert (machine.node_id == node) == is_put_back
     run.check_everywhere()
+
+
+def test_rotten_small_bodies_are_put_back_although_the_look_at_their_mark_fails(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: the node was never in sync again, and its status said to wait."""
+    catalog, stat = run.machine.catalog.directory, os.stat
+    errors = [OSError(errno.ENOMEM, "Cannot allocate memory")]
+
+    def fail_once(path: Path, **options: Any) -> os.stat_result:
+        if errors and path == catalog / "rotten":
+            raise errors.pop()
+        return stat(path, **options)
+
+    suspicion.note_rotten_bodies(catalog)
+    monkeypatch.setattr(os, "stat", fail_once)
+
+    run.machine.kill_gateway(0)
+
+    run.until(lambda: not errors)
+    assert run.cluster.world.wait_for(lambda: not suspicion.has_rotten_bodies(catalog), 5.0)
 
 
 def _put_back_catalog(run: Run, writes: int) -> None:
