@@ -84,14 +84,14 @@ class Compaction:
             why = "a copy from another member has come meanwhile"
         elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
             why = "the disk has filled meanwhile"
+        if why is None:
+            hit("catalog.compact.copied")
+            why = self._swap(file)
         if why is not None:
             log.warning("core.catalog.not_compacted", why=why)
             self._failed_at = self._clock.monotonic()
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
-        hit("catalog.compact.copied")
-        point = installed_at(store.boundary)
-        store.install_snapshot(file, b"" if point is None else encode_point(point))
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
         self._on_swapped()
 
@@ -100,7 +100,21 @@ class Compaction:
         try:
             await asyncio.to_thread(self._store.copy_snapshot, file)
         except (Corruption, LmdbError, OSError, Shortage) as error:
-            if is_disk_fault(error):
-                raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
-            return str(error)
+            return _excuse(error, file)
         return None
+
+    def _swap(self, file: Path) -> str | None:
+        """Why the catalog is as it was; None: it is the copy now. Raises: FatalStop, Corruption, Shortage."""
+        try:
+            point = installed_at(self._store.boundary)
+            self._store.install_snapshot(file, b"" if point is None else encode_point(point))
+        except OSError as error:  # of a look; once something is changed it is a FatalStop
+            return _excuse(error, file)
+        return None
+
+
+def _excuse(error: Exception, file: Path) -> str:
+    """``error`` in words. Raises: FatalStop, if the disk failed."""
+    if is_disk_fault(error):
+        raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
+    return str(error)

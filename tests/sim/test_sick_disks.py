@@ -337,6 +337,31 @@ def test_a_compaction_that_fails_loses_nothing(
     assert not list(low.catalog.directory.glob("*.mdb"))
 
 
+def test_a_whole_copy_that_cannot_take_the_place_of_the_catalog_goes(
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 44: it stayed on the low disk, and took the room that the next attempt waited for."""
+    _, low, run.asked = run.roles()
+    _store_small(run, kept=2)
+    _delete_small(run)
+    read_bytes = Path.read_bytes
+
+    def read(path: Path) -> bytes:
+        if path.name != "boundary":
+            return read_bytes(path)
+        free_bytes[low.name] = 260 * KIB  # beside the copy
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(Path, "read_bytes", read)
+
+    life, free_bytes[low.name] = low.life, 768 * KIB
+    run.cluster.world.run_for(4.0)
+
+    assert not list(low.catalog.directory.glob("*.mdb"))
+    assert run.cluster.world.counts["core.catalog.not_compacted"] == 1
+    assert low.life == life
+
+
 def test_a_member_without_room_adds_nothing_to_the_log(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
