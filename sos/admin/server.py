@@ -11,12 +11,12 @@ import json
 import re
 import socket
 from dataclasses import asdict, dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, NoReturn, Protocol
 
 from sos.admin.http import HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_HEADER, CHALLENGE_PATH, SIGNATURE_HEADER, Challenges
 from sos.clock import Clock, IdSource
-from sos.errors import OutcomeUnknown, Unavailable, shortage_of
+from sos.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
 _NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
@@ -118,6 +118,9 @@ class AdminHandler(Protocol):
     def start_scrub(self, request: str | None) -> str | None:
         """Have all replicas read now; the id of the request, None until the node belongs to a cluster."""
 
+    def stop_now(self, error: FatalStop) -> NoReturn:
+        """End the process."""
+
 
 class AdminServer:
     """Serves the routes on an inherited socket."""
@@ -140,6 +143,8 @@ class AdminServer:
     async def _serve(self, request: Request) -> Response:
         try:
             return await self._route(request)
+        except FatalStop as error:
+            self._handler.stop_now(error)
         except _NoCluster:
             return _json(503, {"error": _NO_CLUSTER, "needs_person": True}, ("Retry-After", "1"))
         except Unavailable as error:

@@ -21,6 +21,7 @@ from sos.admin.server import AdminHandler, AdminServer, KeyLimits, KeyRow
 from sos.cli.commands import sos
 from sos.clock import ManualClock, SystemIds
 from sos.config import Address
+from sos.errors import EXIT_DAMAGE, FatalStop
 
 T = TypeVar("T")
 _ROOT: Final = "the root secret key"
@@ -34,6 +35,7 @@ class Core:
     def __init__(self, secret: str | None) -> None:
         self._secret = secret
         self.made: list[KeyLimits] = []
+        self.stops: list[FatalStop] = []
 
     def root_secret_key(self) -> str | None:
         return self._secret
@@ -60,6 +62,13 @@ class Core:
 
     async def scrape(self) -> bytes:
         raise OSError(errno.EMFILE, "Too many open files")
+
+    async def is_ready(self) -> bool:
+        raise FatalStop("a barrier met damage", exit_code=EXIT_DAMAGE)
+
+    def stop_now(self, error: FatalStop) -> None:
+        self.stops.append(error)
+        raise ConnectionError  # as if it died
 
     def taken_out(self) -> list[str]:
         return []
@@ -342,3 +351,13 @@ def test_a_read_that_meets_a_shortage_is_to_be_repeated() -> None:
 
     assert answer.status == 503
     assert "out of file descriptors" in answer.words
+
+
+def test_a_fatal_stop_that_a_request_meets_ends_the_core() -> None:
+    """P19: Raft turns within a barrier. The core logged a bug of the request, and went on with what was half done."""
+    node = Node()
+
+    with pytest.raises(AdminUnreachable):
+        _at(node.serve, lambda at: ask(at, "GET", "/readyz"))
+
+    assert [stop.exit_code for stop in node.core.stops] == [EXIT_DAMAGE]
