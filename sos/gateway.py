@@ -11,7 +11,7 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Executor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -230,7 +230,7 @@ async def _run(inheritance: Inheritance) -> None:
         tls = None
         if config.s3.tls_cert:
             certificate = Certificate(config.s3.tls_cert, config.s3.tls_key)
-            stack.callback(loop.create_task(certificate.watch()).cancel)
+            _run_beside(certificate.watch(), stack)
             tls = await _unless_stopped(certificate.context(), stop)
             if tls is None:
                 return
@@ -244,7 +244,7 @@ async def _run(inheritance: Inheritance) -> None:
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         link.start()
-        stack.callback(loop.create_task(memory.give_back()).cancel)
+        _run_beside(memory.give_back(), stack)
         state = await _unless_stopped(link.wait_formed(), stop)
         if state is None:
             _end_if_removed(link)
@@ -259,7 +259,7 @@ async def _run(inheritance: Inheritance) -> None:
             die=_die,
         )
         gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
-        stack.callback(loop.create_task(gateway.files.keep_discarding()).cancel)
+        _run_beside(gateway.files.keep_discarding(), stack)
         if gateway.number == 0:
             open_jobs(gateway, stack)
         _open_app(app, gateway, settings, stack)
@@ -270,6 +270,13 @@ async def _run(inheritance: Inheritance) -> None:
         await stop.wait()
         log.info("gateway.draining")
         _end_if_removed(link)
+
+
+def _run_beside(work: Coroutine[None, None, object], stack: AsyncExitStack) -> None:
+    """Until ``stack`` closes. The loop logs its error at once: by itself it would only when the task is let go of."""
+    task = asyncio.get_running_loop().create_task(work)
+    task.add_done_callback(lambda _: task.cancelled() or task.result())
+    stack.callback(task.cancel)
 
 
 def _memory(config: Config) -> MemorySizes:
@@ -499,8 +506,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                 raise AssertionError(f"no such job: {job.kind}")
 
     gateway.link.on_job(run_job)
-    for work in (upkeep.run(), put_back_rotten(gateway.access, catalog)):
-        stack.callback(asyncio.get_running_loop().create_task(work).cancel)
+    _run_beside(upkeep.run(), stack)
+    _run_beside(put_back_rotten(gateway.access, catalog), stack)
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
