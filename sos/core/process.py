@@ -338,11 +338,13 @@ class CoreProcess:
             )
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A callback or task failed. Raft wraps its disk errors; other OSErrors are those of sockets."""
+        """A callback or task failed. An OSError that tells of no failing disk is that of a socket, or a shortage."""
         error = context.get("exception")
         if isinstance(error, asyncio.CancelledError):
             return  # a task of the loop's own streams, while the loop ends for another reason
-        if isinstance(error, BaseException) and not isinstance(error, OSError):
+        if isinstance(error, BaseException) and (
+            is_disk_fault(error) or not isinstance(error, OSError)
+        ):
             self.stop_now(error)
         log.warning("core.loop", message=context.get("message"), why=repr(error))
 

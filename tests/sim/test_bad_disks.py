@@ -20,7 +20,7 @@ from sos.catalog.model import StoredHeaders
 from sos.catalog.probe import probe
 from sos.catalog.store import CatalogStore
 from sos.core import start
-from sos.errors import EXIT_DAMAGE, Corruption, StartRefused
+from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.limits import MIB
 from sos.raft.identity import DataDirectory
 from sos.raft.vote import VOTE_NAME
@@ -485,3 +485,16 @@ def test_a_lost_vote_makes_a_new_member(run: Run, is_gone: bool) -> None:
         disk.flip_bit(path, 8 * (disk.size(path) // 2))
 
     _check_comes_back_empty(run)
+
+
+def test_an_io_error_that_no_part_of_the_core_expects_ends_it(run: Run) -> None:
+    """P19: it was taken for the error of a socket, and the core went on with what was half done."""
+    _, failing, _ = run.roles()
+    assert failing.core is not None
+    failing.io_errors.append(failing.disk.fail("pread", 1, "eio", part=VOTE_NAME))
+    (vote,) = (name for name in failing.disk.names if name.endswith(f"/{VOTE_NAME}"))
+
+    failing.core.loop.call_soon(failing.disk.open(vote).pread, 1, 0)
+    run.cluster.world.run_for(0.1)
+
+    assert run.cluster.world.counts[f"exit_{EXIT_DISK}"] == 1

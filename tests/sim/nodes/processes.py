@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Final, NoReturn, cast
 from sos.catalog.store import check_sum, verify_snapshot
 from sos.core import start
 from sos.core.process import CoreProcess
-from sos.disk import start_refusal
+from sos.disk import is_disk_fault, start_refusal
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
+    EXIT_DISK,
     Corruption,
     FatalStop,
     MadeByNewer,
@@ -128,6 +129,8 @@ class SimCore(CoreProcess):
         code = EXIT_BUG
         if isinstance(error, FatalStop | StartRefused):
             code = error.exit_code
+        elif is_disk_fault(error):
+            code = EXIT_DISK
         elif isinstance(error, Corruption):
             code = EXIT_DAMAGE
         if code == EXIT_DAMAGE and hasattr(self, "_directory"):
