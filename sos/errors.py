@@ -37,6 +37,9 @@ REJOIN_ADVICE: Final = (
     f"`sos rejoin DIR`; {LOST_DIRECTORY_ADVICE}"
 )
 
+# `sos doctor` knows a warning by them.
+NO_WRITES_WORDS: Final = "takes writes, and has completed none"
+
 # Before anybody gives up blobs of which no member has a good copy.
 OTHER_COPIES_ADVICE: Final = (
     "a node that is no member now may still have them: start one that went down while it healed; on one that was removed, or "

@@ -17,6 +17,7 @@ from sos.admin.client import AdminUnreachable, WaitsForRoom
 from sos.cli.options import admin_option
 from sos.cli.status import fetch
 from sos.config import Address
+from sos.errors import NO_WRITES_WORDS
 from sos.limits import DISK_RESERVE_BYTES
 from sos.raft.quarantine import KEPT_WORDS
 
@@ -161,18 +162,19 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
             do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; clients can use another node",
         )
     for warning in status.get("warnings", []):
-        if _is_told_of_member(warning, status):
-            continue
-        if KEPT_WORDS in warning:
-            yield Finding(
-                severity=Severity.NOTE, what=warning, do="delete it when nobody needs it any more"
-            )
-            continue
-        yield Finding(
-            severity=Severity.AT_RISK,
-            what=warning,
-            do="correct what the line names; if it tells of work under way, wait",
-        )
+        if not _is_told_of_member(warning, status):
+            yield _of_warning(warning)
+
+
+def _of_warning(warning: str) -> Finding:
+    if KEPT_WORDS in warning:
+        do = "delete it when nobody needs it any more"
+        return Finding(severity=Severity.NOTE, what=warning, do=do)
+    if NO_WRITES_WORDS in warning:
+        do = "unless another line names a cause: restart that node, and report it with its log"
+        return Finding(severity=Severity.BROKEN, what=warning, do=do)
+    do = "correct what the line names; if it tells of work under way, wait"
+    return Finding(severity=Severity.AT_RISK, what=warning, do=do)
 
 
 def _is_told_of_member(warning: str, status: dict[str, Any]) -> bool:

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final, Protocol
 
 from sos.catalog.answers import Rejection, Result
@@ -87,6 +88,8 @@ class Proposer:
         self.is_held_up = False  # by full disks: an entry would only wait, with an unknown end
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
+        self._moved_at_s = 0.0  # when an entry was last applied, or operations came after a rest
+        self._failed_at_s = -inf  # when one ended otherwise since
         self._is_pump_due = False
         self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}  # leader, origin, deadline
         self._loop = asyncio.get_running_loop()
@@ -97,6 +100,19 @@ class Proposer:
     @property
     def waiting(self) -> int:
         return len(self._queue)
+
+    @property
+    def stalled_s(self) -> float:
+        """For how long this leader has had operations, and has applied none. A failure that nobody repeats is forgotten."""
+        return self._clock.monotonic() - self._moved_at_s if self._is_trying() else 0.0
+
+    def _is_trying(self) -> bool:
+        if self._queue or self._in_flight:
+            return True
+        return self._clock.monotonic() - self._failed_at_s < COMMIT_S_MAX
+
+    def _note_progress(self) -> None:
+        self._moved_at_s, self._failed_at_s = self._clock.monotonic(), -inf
 
     def submit(self, rows: Sequence[Row], origin: Origin) -> None:
         """Take operations of ``origin``; each is answered some time, at once when that is certain."""
@@ -112,6 +128,8 @@ class Proposer:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)
             return
+        if not self._is_trying():
+            self._note_progress()
         # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
         is_recovering = self._raft.is_recovering
         for row in rows[:room]:
@@ -163,12 +181,14 @@ class Proposer:
         """Called by Raft, in its tick: answer every operation of one entry."""
         self._in_flight -= 1
         if isinstance(outcome, Applied):
+            self._note_progress()
             results = outcome.result
             assert isinstance(results, list)
             assert len(results) == len(batch)
             for (row, origin), result in zip(batch, results, strict=True):
                 origin.answer(row[0], Answer.RESULT, result)
         else:
+            self._failed_at_s = self._clock.monotonic()
             answer = _answer_of(outcome)
             for row, origin in batch:
                 origin.answer(row[0], answer)
@@ -222,6 +242,7 @@ class Proposer:
 
     def refuse_waiting(self) -> None:
         """No longer leader: what never became an entry was certainly not applied."""
+        self._note_progress()
         queue, self._queue = self._queue, deque()
         for row, origin in queue:
             origin.answer(row[0], Answer.NO_LEADER)

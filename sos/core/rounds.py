@@ -17,6 +17,7 @@ from sos.core.gossip import check_digests, who_differs
 from sos.core.handover import DiskReport, HandOver, Successor, fastest
 from sos.core.messages import NodeReport
 from sos.core.risk import Copies
+from sos.core.stalls import stall_warnings
 from sos.core.stopped import StoppedReaders
 from sos.errors import FatalStop, OutcomeUnknown, Unavailable
 from sos.raft.epochs import count_of
@@ -112,7 +113,7 @@ class Rounds:
                     "members": table.member_rows(node, views),
                     "acknowledged_index": node.raft.acknowledged_index,
                     "waiting": table.waiting_rows(node),
-                    "warnings": node.driver.warnings,
+                    "warnings": node.driver.warnings + stall_warnings(node),
                     "risk": list(node.risks.shown),
                 }
             )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -15,6 +16,7 @@ from sos.catalog import store as catalog_store
 from sos.catalog import upload_writer
 from sos.catalog.environment import read_pointer
 from sos.catalog.model import Stored, StoredHeaders, WriteCondition
+from sos.cli.doctor import Severity, diagnose
 from sos.core.table import member_views
 from sos.errors import EXIT_DISK, FatalStop, StorageFull, Unavailable
 from sos.gateway import UseCases
@@ -24,7 +26,7 @@ from tests.crash.calls import Run, _read, _target
 from tests.faults.calls import failing
 from tests.sim.nodes.clients import Body, body_of
 from tests.sim.nodes.machine import SYNC_S, Machine
-from tests.sim.nodes.status import warnings
+from tests.sim.nodes.status import status, warnings
 
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 16_000
@@ -475,3 +477,24 @@ def test_a_leader_whose_disk_cannot_tell_its_free_space_ends(
         leader.member.raft.propose(b"an entry", lambda _: None)
 
     assert raised.value.exit_code == EXIT_DISK
+
+
+def test_a_leader_that_takes_writes_and_applies_none_is_told_everywhere(run: Run) -> None:
+    """Whatever the cause: barriers pass, so every node is ready and in sync. Here its entries are held back."""
+    leader, run.asked, other = run.roles()
+    assert leader.member is not None
+    run.until(lambda: not diagnose(status(other)))
+    proposals = leader.member.raft._proposals
+    usual = proposals._settings
+    proposals._settings = replace(usual, uncommitted_entries_max=0)
+
+    for number in range(3):
+        assert not diagnose(status(other))
+        run.put(f"held-{number}", 100)
+
+    for machine in (leader, other):
+        (finding,) = diagnose(status(machine))
+        assert finding.severity is Severity.BROKEN
+        assert f"the leader {leader.name} " in finding.what
+    proposals._settings = usual
+    run.until(lambda: not diagnose(status(other)))

@@ -203,6 +203,28 @@ def test_losing_the_leadership_refuses_what_never_was_an_entry() -> None:
     _with_loop(test)
 
 
+def test_only_operations_that_fail_without_a_break_are_a_stall() -> None:
+    """Neither steady writes, nor one failure long ago: scripts wait for `sos doctor`."""
+    stalled_s = []
+
+    def test() -> None:
+        clock, raft = ManualClock(), FakeConsensus()
+        proposer = Proposer(raft, clock=clock)
+        applied = Applied(index=2, term=1, result=[b"a"])
+        steps: list[tuple[ProposeOutcome, int]]
+        steps = [(applied, 0), (applied, 0), (Unknown(), 1), (Unknown(), 60), (applied, 0)]
+        for outcome, rest_s in steps:
+            proposer.submit(_rows(1), FakeOrigin())
+            proposer.pump()
+            clock.advance(5)
+            stalled_s.append(proposer.stalled_s)
+            raft.entries.pop()[1](outcome)
+            clock.advance(rest_s)
+
+    _with_loop(test)
+    assert stalled_s == [5, 5, 5, 11, 5]
+
+
 def test_followers_forward_and_give_up_as_unknown() -> None:
     """Design 5: to a leader that is gone the outcome is unknown; without connection it is definite."""
 
