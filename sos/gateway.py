@@ -54,7 +54,7 @@ from sos.errors import (
 )
 from sos.free_memory import FreeMemory
 from sos.inherit import Inheritance, receive
-from sos.limits import DRAIN_S_MAX, SCRUB_PARALLEL
+from sos.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, SCRUB_PARALLEL
 from sos.link import CoreLink, NodeState
 from sos.link.client import JobProgress
 from sos.link.path import LinkAddress
@@ -321,6 +321,7 @@ async def open_gateway(
     members = MemberAddresses(link, overrides)
     files = await _open_files(inheritance, f"{data}/blobs", edges, siblings)
     stack.callback(files.close)
+    link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
     # A cluster of one has no peers and may have no key: a key that nobody knows admits nobody.
     key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)

@@ -28,12 +28,14 @@ class DiskReport:
     """What a node says of its disk. ``sync_s``: a typical sync of its journal, None when it made too few.
 
     ``is_old``: a member knows it in a newer state, and does not talk to this node. ``takes_rows``: although it is low.
+    ``is_hung``: for a gateway, whatever the journal's syncs take.
     """
 
     sync_s: float | None
     is_full: bool
     is_old: bool = False
     takes_rows: bool = False
+    is_hung: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

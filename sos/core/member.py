@@ -458,6 +458,11 @@ class Member:
         """Whether gateway 0, which works on jobs, is there."""
         return self._link.first_gateway() is not None
 
+    @property
+    def is_disk_hung(self) -> bool:
+        """Whether a gateway's read or write of a blob has outlasted the deadline of its request."""
+        return any(gateway.is_disk_hung for gateway in self._link.connections)
+
     def has_rotten_bodies(self) -> bool:
         """Whether the start found some that are not put back yet. Only a start leaves that mark."""
         if self._may_be_rotten:

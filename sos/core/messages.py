@@ -99,19 +99,21 @@ def encode_report(report: NodeReport) -> bytes:
 def encode_disk(disk: DiskReport) -> bytes:
     """How a node's disk does, twice a second."""
     sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
-    return pack([int(AppKind.DISK), sync_us, disk.is_full, disk.is_old, disk.takes_rows])
+    flags = (disk.is_full, disk.is_old, disk.takes_rows, disk.is_hung)
+    return pack([int(AppKind.DISK), sync_us, *flags])
 
 
 def check_disk(fields: Sequence[Any]) -> DiskReport:
     """Raises: AppRefused."""
     sync_us, is_full = known_fields(fields, (int, bool), "a word on a disk")
     # Early releases do not tell these.
-    is_old, takes_rows = (len(fields) > at and fields[at] is True for at in (2, 3))
+    is_old, takes_rows, is_hung = (len(fields) > at and fields[at] is True for at in (2, 3, 4))
     return DiskReport(
         sync_s=None if sync_us < 0 else sync_us / 1e6,
         is_full=is_full,
         is_old=is_old,
         takes_rows=takes_rows,
+        is_hung=is_hung,
     )
 
 

@@ -75,6 +75,7 @@ class Rounds:
             is_full=node.disk.is_full,
             is_old=bool(node.contacts.old_disk.accusers),
             takes_rows=node.takes_rows,
+            is_hung=node.is_disk_hung,
         )
         wall_ms = self._clock.wall_ms()
         payloads = (

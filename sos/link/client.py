@@ -63,6 +63,7 @@ class CoreLink:
         self, *, address: Address, gateway: int, token: str, clock: Clock, ids: IdSource
     ) -> None:
         self.state = NodeState()
+        self.is_disk_hung: Callable[[], bool] = lambda: False  # told with every sign of life
         self._address = address
         self._hello = encode_frame(Kind.HELLO, VERSION, gateway, token)
         self._clock = clock
@@ -226,7 +227,7 @@ class CoreLink:
         self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
         if (now_s := self._loop.time()) >= self._alive_at_s:
             self._alive_at_s = now_s + _ALIVE_S
-            self.send_frame(encode_frame(Kind.ALIVE))
+            self.send_frame(encode_frame(Kind.ALIVE, self.is_disk_hung()))
         self._operations.expire()
         self._rounds.expire(
             NodeFull("no room for log entries")

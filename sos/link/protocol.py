@@ -42,7 +42,7 @@ class Kind(IntEnum):
     TAKES_JOBS = 9
     SERVING = 10  # this gateway answers S3 requests from the catalog now
     RESTORE = 11  # the key of a rotten row, and its original value
-    ALIVE = 12  # this gateway's loop turns
+    ALIVE = 12  # this gateway's loop turns; whether its work on blobs hangs
     STATE = 32
     RESULTS = 33
     BARRIER_PASSED = 34

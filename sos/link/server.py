@@ -75,6 +75,7 @@ class Connection(asyncio.Protocol):
         self.takes_jobs = False
         self.is_serving = False
         self.is_alive = True  # it said so since ``LinkServer.take_silent``
+        self.is_disk_hung = False
         self._server = server
         self._handler = handler
         self._buffer = FrameBuffer()
@@ -155,8 +156,8 @@ class Connection(asyncio.Protocol):
             self._handler.on_damage(self, str(fields[1]))
         elif kind == Kind.RESTORE and [*map(type, fields[1:])] == [bytes, bytes]:
             self._handler.on_restore(self, fields[1], fields[2])
-        elif kind == Kind.ALIVE and count == 1:
-            self.is_alive = True
+        elif kind == Kind.ALIVE and count == 2:
+            self.is_alive, self.is_disk_hung = True, fields[1] is True
         elif kind == Kind.SERVING and count == 1:
             self.is_serving = True
         elif kind == Kind.TAKES_JOBS and count == 1:

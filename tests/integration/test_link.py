@@ -125,7 +125,7 @@ def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         for _ in range(2):
-            assert await script.next(Kind.ALIVE) == [Kind.ALIVE]
+            assert await script.next(Kind.ALIVE) == [Kind.ALIVE, False]
 
     _run(tmp_path, test)
 

@@ -20,7 +20,7 @@ from sos.cli.doctor import Severity, diagnose
 from sos.core.table import member_views
 from sos.errors import EXIT_DISK, FatalStop, StorageFull, Unavailable
 from sos.gateway import UseCases
-from sos.limits import KIB
+from sos.limits import BLOB_DURABLE_S_MAX, KIB
 from sos.service.requests import CreateUploadRequest
 from tests.crash.calls import Run, _read, _target
 from tests.faults.calls import failing
@@ -497,4 +497,29 @@ def test_a_leader_that_takes_writes_and_applies_none_is_told_everywhere(run: Run
         assert finding.severity is Severity.BROKEN
         assert f"the leader {leader.name} " in finding.what
     proposals._settings = usual
+    run.until(lambda: not diagnose(status(other)))
+
+
+def test_a_member_whose_work_on_blobs_hangs_is_told_everywhere(run: Run) -> None:
+    """Its core is well, and it owes nothing while no blob gets a quorum, or none is written."""
+    leader, run.asked, other = run.roles()
+    world, hung = run.cluster.world, run.asked
+    gateway = hung.gateways[0]
+    run.until(lambda: not diagnose(status(other)))
+
+    def hang() -> None:
+        gateway.loop.clock.spent_s += BLOB_DURABLE_S_MAX + 3.0
+
+    async def begin(_: UseCases) -> None:
+        assert gateway.parts is not None
+        gateway.parts.files._threads.submit(hang)
+
+    began = world.now
+    run.ask(begin)
+
+    run.until(lambda: bool(warnings(other)))
+    assert world.now >= began + BLOB_DURABLE_S_MAX
+    for machine in (leader, other):
+        (finding,) = diagnose(status(machine))
+        assert f"{hung.name} has waited for its disk" in finding.what
     run.until(lambda: not diagnose(status(other)))
