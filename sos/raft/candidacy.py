@@ -114,15 +114,7 @@ class Candidacy:
 
     def on_request(self, peer: NodeId, message: m.RequestVote) -> None:
         """Votes are granted by log alone, also to a candidate that our list does not name (protocols.md 1.5)."""
-        self._core.receive(
-            peer,
-            {
-                "type": "request_vote",
-                "term": message.term,
-                "last_log_term": message.last_term,
-                "last_log_index": message.last_index,
-            },
-        )
+        self._core.take_vote_request(peer, message.term, (message.last_term, message.last_index))
 
     def on_vote(self, peer: NodeId, message: m.Vote) -> None:
         """Count each member's vote once per term: the core counts whatever comes."""

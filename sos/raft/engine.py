@@ -46,12 +46,14 @@ _METHODS: Final = [
     "doApplyCommand",
     "onBecomeLeader",
     "onMessageReceived",
+    "setCurrentTerm",
 ]
 _FIELDS: Final = [
     "raftLog",
     "raftState",
     "raftLeader",
     "raftCurrentTerm",
+    "votedForNodeId",
     "raftCommitIndex",
     "raftLastApplied",
     "raftNextIndex",
@@ -193,6 +195,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._settings = settings
         self._log = journal
         self._nodes: dict[NodeId, PeerNode] = {}
+        self._may_vote_next = False
         self.use_clock()
         super().__init__(
             self.node(self_id),
@@ -317,12 +320,31 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         """Give the core a message that passed the sanitizer."""
         self._SyncObj__onMessageReceived(self.node(node), message)
 
+    def take_vote_request(self, node: NodeId, term: int, log_end: tuple[int, int]) -> None:
+        """``node`` stands in ``term``; ``log_end``: (term, index) of its last entry.
+
+        A new term and the vote in it are one write. Two would keep a slow disk busy until the candidate has hung up.
+        """
+        self._may_vote_next = True
+        try:
+            self.receive(
+                node,
+                {
+                    "type": "request_vote",
+                    "term": term,
+                    "last_log_term": log_end[0],
+                    "last_log_index": log_end[1],
+                },
+            )
+        finally:
+            self._may_vote_next = False
+        # Without a vote nothing was written, and nothing sent.
+        self._log.setCurrentTerm(self.term(), self._SyncObj__votedForNodeId)
+
     def adopt_term(self, node: NodeId, term: int) -> None:
         """Step down into a higher term, granting nothing: no log is behind term -1."""
         assert term > self.term()
-        self.receive(
-            node, {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0}
-        )
+        self.take_vote_request(node, term, (-1, 0))
 
     def heartbeat_from(self, node: NodeId, term: int) -> None:
         """``node`` leads ``term``; nothing is said about the log."""
@@ -357,6 +379,11 @@ class SosRaft(SyncObj):  # type: ignore[misc]
     def _SyncObj__onBecomeLeader(self) -> None:
         self._hooks.before_leading()
         super()._SyncObj__onBecomeLeader()
+
+    def _SyncObj__setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
+        self._SyncObj__raftCurrentTerm, self._SyncObj__votedForNodeId = term, votedForNodeId
+        if votedForNodeId is not None or not self._may_vote_next:
+            self._log.setCurrentTerm(term, votedForNodeId)
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._log.last_index

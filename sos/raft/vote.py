@@ -3,7 +3,7 @@
 A vote must not need free space: whether there is some can only be asked before, and a foreign process takes it
 meanwhile. So the next vote's block is there already, in a spare file that is written in place and renamed; the block
 that the old vote gives back becomes the next spare, unless that process takes it, too. There are two spares, for room is
-asked for once a message, and a request for a vote writes the term first and then the vote.
+asked for before a message or a turn, and a term may be followed at once by a vote in it.
 """
 
 from __future__ import annotations

@@ -325,8 +325,8 @@ MUTANTS: Final = (
         "a vote is given without comparing the logs",
         "P1 P10",
         "raft/candidacy.py",
-        '                "last_log_term": message.last_term,\n',
-        '                "last_log_term": 1 << 60,\n',
+        "message.term, (message.last_term, message.last_index))\n",
+        "message.term, (1 << 60, message.last_index))\n",
         _SEEDS,
         f"{_VOTER}[more]",
         more=(

@@ -113,6 +113,7 @@ class Streams:
         self.world = world
         self.cut: set[tuple[str, str]] = set()
         self.delay_s = (0.0002, 0.002)
+        self.far_s: dict[str, float] = {}  # by machine: what its link adds, each way
         self.late_share = 0.0  # of broken connections, whose last bytes arrive after all
         self.listeners: dict[str, Listener] = {}
         self.off: set[str] = set()  # machines without power: silence
@@ -298,7 +299,10 @@ class Streams:
         self.off.discard(machine)
 
     def _delay(self, one: str, two: str) -> float:
-        return self.world.network.uniform(*(_LOCAL_S if one == two else self.delay_s))
+        if one == two:
+            return self.world.network.uniform(*_LOCAL_S)
+        far_s = self.far_s.get(one, 0.0) + self.far_s.get(two, 0.0)
+        return self.world.network.uniform(*self.delay_s) + far_s
 
 
 class Transport(asyncio.Transport):
