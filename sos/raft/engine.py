@@ -29,6 +29,9 @@ LIBRARY_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7
 # Syncobj._COMMAND_TYPE.REGULAR: the first byte of an entry that carries a payload.
 COMMAND: Final = b"\x00"
 NO_OP: Final = b"\x01"  # syncobj._COMMAND_TYPE.NO_OP: the whole entry
+# Who voted leaves an election time for so many writes of a vote; far apart, so that one stands alone in the next.
+_ELECTION_VOTES: Final = (2.0, 8.0)
+_VOTE_S_MAX: Final = 1.5  # one sync that hung says nothing of the next
 
 _METHODS: Final = [
     "connectedToAnyone",
@@ -196,6 +199,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._log = journal
         self._nodes: dict[NodeId, PeerNode] = {}
         self._may_vote_next = False
+        self._elects_until_s = float("-inf")  # the election of the last vote may still be won
         self.use_clock()
         super().__init__(
             self.node(self_id),
@@ -368,6 +372,8 @@ class SosRaft(SyncObj):  # type: ignore[misc]
 
     def _SyncObj__connectedToAnyone(self) -> bool:
         # asked exactly when the election deadline has passed (syncobj.py:635)
+        if self.leader() is None and self._clock.monotonic() < self._elects_until_s:
+            return False
         return self._hooks.may_campaign()
 
     def _SyncObj__applyLogEntries(self) -> bool:
@@ -382,8 +388,18 @@ class SosRaft(SyncObj):  # type: ignore[misc]
 
     def _SyncObj__setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         self._SyncObj__raftCurrentTerm, self._SyncObj__votedForNodeId = term, votedForNodeId
-        if votedForNodeId is not None or not self._may_vote_next:
-            self._log.setCurrentTerm(term, votedForNodeId)
+        if votedForNodeId is not None:
+            self._write_vote(term, votedForNodeId)
+        elif not self._may_vote_next:
+            self._log.setCurrentTerm(term, None)
+
+    def _write_vote(self, term: int, node: str) -> None:
+        """The others' votes take as long: on slow disks an election lasts longer than its timeout."""
+        began_s = self._clock.monotonic()
+        self._log.setCurrentTerm(term, node)
+        now = self._clock.monotonic()
+        took_s = min(now - began_s, _VOTE_S_MAX)
+        self._elects_until_s = now + took_s * self._random.uniform(*_ELECTION_VOTES)
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._log.last_index

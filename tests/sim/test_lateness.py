@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from dataclasses import replace
 from typing import Final
 
-from tests.crash.calls import Run
+from tests.crash.calls import PATHS, Run
+from tests.sim.nodes.schedule import listening
 
 _ROUND_TRIP_S: Final = 0.6
 _SYNC_S: Final = 0.4  # less than an election timeout
@@ -35,3 +38,21 @@ def test_two_slow_disks_elect_a_leader(run: Run) -> None:
     assert cluster.world.wait_for(lambda: cluster.leader() is not None, 10.0), cluster.standing()
     run.put("after", 300)
     assert "after" in run.stored
+
+
+def test_four_slow_disks_elect_a_leader() -> None:
+    """Writing a vote takes longer than an election timeout: all stood again and again before any vote could come."""
+    run = Run(replace(PATHS["put"], nodes=5))
+    cluster = run.cluster
+    with listening(cluster), closing(cluster):
+        run.begin()
+        leader = cluster.leader()
+        assert leader is not None
+        for machine in cluster.machines.values():
+            machine.sync_range_s = (0.28, 0.32)
+
+        cluster.retire(leader)
+
+        assert cluster.world.wait_for(lambda: cluster.leader() is not None, 30.0)
+        run.put("after", 300)
+        assert "after" in run.stored
