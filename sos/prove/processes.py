@@ -66,12 +66,14 @@ def child_pids(parent: int) -> list[int]:
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process runs; a zombie does not."""
+    """Whether the process runs; a zombie does not, once its last thread has let go of its files and ports."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
         return False
-    return stat.rpartition(")")[2].split()[0] != "Z"
+    fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), from the third on
+    state, threads = fields[0], int(fields[17])
+    return state != "Z" or threads > 1
 
 
 def signal_tree(pid: int, number: int) -> None:

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from tests.integration.cluster import is_alive
+from tests.integration.stores import until
 
 REPOSITORY = Path(__file__).parents[2]
 _PARENT = """
@@ -45,6 +46,22 @@ def test_a_child_that_is_still_importing_dies_with_its_parent(tmp_path: Path) ->
         parent.stdout.close()
         if is_alive(child):
             os.kill(child, signal.SIGKILL)
+
+
+def test_a_process_lives_until_its_last_thread_has_ended() -> None:
+    """So long it holds its ports. One that was killed shows as a zombie before that, and a restart found them taken."""
+    program = (
+        "import ctypes, signal, threading; threading.Thread(target=signal.pause).start(); "
+        "ctypes.CDLL(None).pthread_exit(None)"
+    )
+    with subprocess.Popen([sys.executable, "-c", program]) as process:
+        try:
+            status = Path(f"/proc/{process.pid}/status")
+            until(lambda: "zombie" in status.read_text(), "its first thread has ended", 20)
+            assert is_alive(process.pid)
+        finally:
+            process.kill()
+        until(lambda: not is_alive(process.pid), "all threads have ended", 20)
 
 
 def test_run_by_hand_it_says_so() -> None:
