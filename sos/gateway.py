@@ -507,6 +507,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                 raise AssertionError(f"no such job: {job.kind}")
 
     gateway.link.on_job(run_job)
+    stack.push_async_callback(gateway.link.end_jobs)
     _run_beside(upkeep.run(), stack)
     _run_beside(put_back_rotten(gateway.access, catalog), stack)
 

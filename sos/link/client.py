@@ -29,6 +29,7 @@ from sos.link.protocol import (
 from sos.link.waiting import Operations, Rounds
 from sos.sockets import adopt
 
+_END_JOBS_S: Final = 1.0  # one may wait for a disk
 _RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connect costs 50 us
 _SWEEP_S: Final = 0.05  # deadlines are seconds: one timer for all is cheaper than one each
 _ALIVE_S: Final = 0.9  # the core looks once a second
@@ -83,6 +84,7 @@ class CoreLink:
         self._is_flush_due = False
         self._applied_index = 0
         self._is_serving = False
+        self._are_jobs_over = False
         self._alive_at_s = 0.0
         self._runner: asyncio.Task[None] | None = None
 
@@ -106,6 +108,14 @@ class CoreLink:
         self._operations.end_all()
         self._rounds.end_all()
         self._address.close()
+
+    async def end_jobs(self) -> None:
+        """Before what they work on is closed. None is answered or begun any more: the core learns it when the link ends."""
+        self._are_jobs_over = True
+        for job in self._jobs.values():
+            job.cancel()
+        if self._jobs:
+            await asyncio.wait(self._jobs.values(), timeout=_END_JOBS_S)
 
     async def wait_formed(self) -> NodeState:
         """The state, once the node belongs to a formed cluster; no deadline: formation may take days."""
@@ -322,6 +332,8 @@ class CoreLink:
 
     # --- jobs -------------------------------------------------------------------------------------
     def _start_job(self, job: Job) -> None:
+        if self._are_jobs_over:
+            return
         if job.kind == "cancel":
             running = self._jobs.get(job.arguments["job_id"])
             if running is not None:
@@ -334,7 +346,7 @@ class CoreLink:
     def _job_ended(self, job_id: int, task: asyncio.Task[None]) -> None:
         """A cancelled one is answered for here: it may never have begun."""
         self._jobs.pop(job_id, None)
-        if task.cancelled():
+        if task.cancelled() and not self._are_jobs_over:
             self.send_frame(encode_frame(Kind.JOB_DONE, job_id, False, {"error": "cancelled"}))
 
     async def _run_job(self, job: Job) -> None:

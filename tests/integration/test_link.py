@@ -291,6 +291,38 @@ def test_jobs_report_progress_and_end(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
+def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
+    """One that came during a shutdown worked on the closed catalog, and logged a traceback."""
+
+    async def test(script: Script, link: CoreLink) -> None:
+        running: list[int] = []
+
+        async def handler(job: Any, progress: Any) -> dict[str, Any]:
+            running.append(job.job_id)
+            progress.report({})
+            try:
+                return await asyncio.Future[dict[str, Any]]()
+            finally:
+                running.remove(job.job_id)
+
+        link.on_job(handler)
+        script.connection.send(Kind.JOB, 1, "wait", {})
+        await script.next(Kind.JOB_PROGRESS)
+
+        await link.end_jobs()
+
+        assert running == []
+        link.received([Kind.JOB, 2, "wait", {}])
+        await asyncio.sleep(0)  # a turn of the loop, in which it would begin
+        link.set_serving()
+        frames = [await script.frames.get()]
+        while frames[-1][0] != Kind.SERVING:
+            frames.append(await script.frames.get())
+        assert {frame[0] for frame in frames} <= {Kind.ALIVE, Kind.SERVING}
+
+    _run(tmp_path, test)
+
+
 def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
     """P17: cancelled in the read that brought it, as after a pause of the gateway; who waits for it would wait for ever."""
 
