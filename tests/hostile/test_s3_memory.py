@@ -109,8 +109,10 @@ def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
     )
     with ExitStack() as stack:
         clients = [stack.enter_context(_connect(small)) for _ in range(30)]
+        for client in clients:  # who has begun no request is closed once memory is short
+            client.sendall(head)
         for client in clients:
-            _is_refused(client, head + bytes(7 * MIB))
+            _is_refused(client, bytes(7 * MIB))
 
         assert _held_bytes(small) < 120 * MIB
         assert 10 < sum(_is_refused(client, b"") for client in clients) < 30
