@@ -13,6 +13,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -78,6 +79,24 @@ def install_debian_packages(packages: list[str]) -> bool:
     command = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *packages]
     install = subprocess.run(command, capture_output=True, env=environment)
     return update.returncode == 0 and install.returncode == 0
+
+
+def unpack_debian_program(program: str, *, package: str) -> bool:
+    """Put one program of a package into ``.venv/bin``; true when that worked. To install it would start its service."""
+    with tempfile.TemporaryDirectory() as directory:
+
+        def succeeds(*command: str | Path) -> bool:
+            return subprocess.run(command, cwd=directory, capture_output=True).returncode == 0
+
+        download = ("apt-get", "download", "-qq", package)
+        if not succeeds(*download) and not (succeeds("apt-get", "update") and succeeds(*download)):
+            return False
+        found = Path(directory, "usr", "bin", program)
+        for archive in Path(directory).glob("*.deb"):
+            succeeds("dpkg-deb", "--extract", archive, directory)
+        if found.exists():
+            shutil.move(found, VENV / "bin" / program)
+    return (VENV / "bin" / program).exists()
 
 
 def _pip(*arguments: str) -> None:

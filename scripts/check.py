@@ -23,7 +23,14 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import IO
 
-from _environment import PYTHON, ROOT, install_debian_packages, run_inside, say
+from _environment import (
+    PYTHON,
+    ROOT,
+    install_debian_packages,
+    run_inside,
+    say,
+    unpack_debian_program,
+)
 from _host import StealTime
 
 # Two lanes prefer commands that compute, one for each of two cores; three those whose nodes mostly wait for a timeout.
@@ -206,13 +213,30 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     return results
 
 
+def _is_root_on_debian() -> bool:
+    return os.geteuid() == 0 and shutil.which("apt-get") is not None
+
+
+def _bring_promtool() -> None:
+    """It tests the alert rules and the dashboard's queries. Before Debian 13 it came with the server."""
+    if shutil.which("promtool") or PYTHON.with_name("promtool").exists():
+        return
+    if _is_root_on_debian():
+        say("unpacking promtool into the environment")
+        if any(
+            unpack_debian_program("promtool", package=one) for one in ("prometheus", "promtool")
+        ):
+            return
+    say("missing here: promtool; tests that need it will be skipped, by name")
+
+
 def _bring_tools() -> None:
     """The tests that break networks, disks and system calls are worth some packages; without them they are skipped."""
     lacking = {package for tool, package in TOOLS.items() if shutil.which(tool) is None}
     if not lacking:
         return
     names = ", ".join(sorted(lacking))
-    if os.geteuid() == 0 and shutil.which("apt-get") is not None:
+    if _is_root_on_debian():
         say(f"installing what tests break things with: {names}")
         if install_debian_packages(sorted(lacking)):
             return
@@ -240,6 +264,7 @@ def main() -> int:
         )
     run_inside("dev")
     _bring_tools()
+    _bring_promtool()
     chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the commands first
     start, steal = time.monotonic(), StealTime()

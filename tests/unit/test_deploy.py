@@ -1,4 +1,4 @@
-"""The service and the containers of docs/deploy start a node with settings that it has."""
+"""The service and the containers of docs/deploy start a node with settings that it has; Prometheus takes the rest."""
 
 from __future__ import annotations
 
@@ -19,6 +19,9 @@ from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 
 DEPLOY = Path(__file__).parents[2] / "docs" / "deploy"
 _SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"
+# `scripts/check.py` puts it beside the interpreter.
+_PROMTOOL = shutil.which("promtool") or shutil.which("promtool", path=Path(sys.executable).parent)
+_needs_promtool = pytest.mark.skipif(_PROMTOOL is None, reason="needs promtool")
 
 
 def _served(command: Sequence[str], environment: Mapping[str, str]) -> Config:
@@ -85,3 +88,35 @@ def test_the_containers_name_settings_that_there_are() -> None:
         assert f'volumes: ["{config.node.name}:{config.node.data}"]' in compose
         assert f':{config.s3.listen.port}"]' in compose
         assert f"http://{config.admin.listen}/readyz" in compose
+
+
+def _promtool(*arguments: str | Path) -> None:
+    assert _PROMTOOL is not None
+    done = subprocess.run([_PROMTOOL, *arguments], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@_needs_promtool
+def test_each_alert_fires_and_none_for_a_healthy_cluster() -> None:
+    """On made-up series; that nodes export their names is tested beside real ones."""
+    rules, cases = DEPLOY / "alerts.yml", DEPLOY / "alerts.test.yml"
+
+    _promtool("test", "rules", cases)
+
+    alerts = set(re.findall(r"alert: (\w+)", rules.read_text()))
+    assert alerts <= set(re.findall(r"\bSos\w+", cases.read_text()))
+
+
+@_needs_promtool
+def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> None:
+    """Grafana shows a wrong one as a small mark on an empty panel."""
+    panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    rules = [
+        {"record": f"query_{number}", "expr": query.replace("$__rate_interval", "1m")}
+        for number, query in enumerate(queries)
+    ]
+    file = tmp_path / "rules.yml"  # JSON is YAML
+    file.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
+
+    _promtool("check", "rules", file)
