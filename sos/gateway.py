@@ -11,7 +11,7 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -98,6 +98,7 @@ T = TypeVar("T")
 _HASH_THREADS: Final = 4  # MD5 of large bodies; more threads than cores only queue
 _DRAIN_S: Final = DRAIN_S_MAX / 2  # the supervisor's own deadline leaves the core its share
 _PREPARE_POLL_S: Final = 0.02
+_AGAIN_S: Final = 5.0  # after a background task has failed
 # A thread that scans, reads or stores for a resync keeps the interpreter for so long while requests wait for it: by
 # default 5 ms, each time that the loop wakes up.
 _SWITCH_S: Final = 0.0005
@@ -230,7 +231,7 @@ async def _run(inheritance: Inheritance) -> None:
         tls = None
         if config.s3.tls_cert:
             certificate = Certificate(config.s3.tls_cert, config.s3.tls_key)
-            _run_beside(certificate.watch(), stack)
+            _run_beside(certificate.watch, stack)
             tls = await _unless_stopped(certificate.context(), stop)
             if tls is None:
                 return
@@ -244,7 +245,7 @@ async def _run(inheritance: Inheritance) -> None:
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         link.start()
-        _run_beside(memory.give_back(), stack)
+        _run_beside(memory.give_back, stack)
         state = await _unless_stopped(link.wait_formed(), stop)
         if state is None:
             _end_if_removed(link)
@@ -259,7 +260,7 @@ async def _run(inheritance: Inheritance) -> None:
             die=_die,
         )
         gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
-        _run_beside(gateway.files.keep_discarding(), stack)
+        _run_beside(gateway.files.keep_discarding, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack)
         _open_app(app, gateway, settings, stack)
@@ -272,11 +273,20 @@ async def _run(inheritance: Inheritance) -> None:
         _end_if_removed(link)
 
 
-def _run_beside(work: Coroutine[None, None, object], stack: AsyncExitStack) -> None:
-    """Until ``stack`` closes. The loop logs its error at once: by itself it would only when the task is let go of."""
-    task = asyncio.get_running_loop().create_task(work)
-    task.add_done_callback(lambda _: task.cancelled() or task.result())
-    stack.callback(task.cancel)
+def _run_beside(work: Callable[[], Awaitable[object]], stack: AsyncExitStack) -> None:
+    """Until it returns or ``stack`` closes. After an error it begins again: nobody would miss it for months."""
+
+    async def keep_at_it() -> None:
+        while True:
+            try:
+                await work()
+            except Exception:  # noqa: BLE001 - a worker loop; mostly memory was short
+                log.error("gateway.task.failed", exc_info=True)
+                await asyncio.sleep(_AGAIN_S)
+            else:
+                return
+
+    stack.callback(asyncio.get_running_loop().create_task(keep_at_it()).cancel)
 
 
 def _memory(config: Config) -> MemorySizes:
@@ -502,14 +512,14 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
             case "expire":
                 return await expiry.run(arguments["now_ms"])
             case "fetch_snapshot":
-                return await fetcher.fetch(NodeId(arguments["peer"]))
+                return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)
             case _:
                 raise AssertionError(f"no such job: {job.kind}")
 
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)
-    _run_beside(upkeep.run(), stack)
-    _run_beside(put_back_rotten(gateway.access, catalog), stack)
+    _run_beside(upkeep.run, stack)
+    _run_beside(lambda: put_back_rotten(gateway.access, catalog), stack)
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

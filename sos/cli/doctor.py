@@ -15,7 +15,7 @@ from rich.console import Console
 from sos import __version__
 from sos.admin.client import AdminUnreachable, WaitsForRoom
 from sos.cli.options import admin_option
-from sos.cli.status import fetch
+from sos.cli.status import copy_of, fetch
 from sos.config import Address
 from sos.errors import NO_WRITES_WORDS
 from sos.limits import DISK_RESERVE_BYTES
@@ -340,6 +340,8 @@ def _until_in_sync(row: dict[str, Any]) -> str:
 
 
 def _behind(row: dict[str, Any]) -> str:
+    if copy := copy_of(row):
+        return f"{row['name']} is not in sync: {copy}"
     owed, eta = row["blobs_owed"], row["eta_s"]
     rest = "" if eta is None else f", about {eta:.0f} s"
     if now := row.get("resync"):

@@ -14,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
+from sos.catalog_copy import CatalogCopy
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.config import Address
@@ -113,6 +114,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         parts.append(_members(body["members"], is_narrow=is_narrow))
         if is_narrow:
             parts.append(Text(_versions(body["members"])))
+    parts += [Text(f"{row['name']}: {text}") for row in body["members"] if (text := copy_of(row))]
     parts += [Text(_resync(row)) for row in body["members"] if row.get("resync")]
     parts += [
         Text(f"{name} is in no list: it went down while it healed, or `sos recover` left it out")
@@ -120,6 +122,16 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     ]
     parts += [Text(f"warning: {warning}") for warning in body.get("warnings", [])]
     return Group(*parts)
+
+
+def copy_of(row: dict[str, Any]) -> str:
+    """How far the member's copy of the catalog is; empty if it gets none."""
+    if not (told := row.get("catalog_copy")):
+        return ""
+    copy = CatalogCopy(
+        *(told[name] for name in CatalogCopy._fields)
+    )  # a later release may tell more
+    return str(copy) if copy.eta_s is None else f"{copy}, about {copy.eta_s:.0f} s left"
 
 
 def _resync(row: dict[str, Any]) -> str:

@@ -15,6 +15,7 @@ from dataclasses import field
 from typing import Final
 
 from sos.catalog.model import NodeId, Removal
+from sos.catalog_copy import CatalogCopy
 from sos.core.newcomers import Newcomer
 from sos.levels import FIRST
 from sos.raft.members import Member, MemberList
@@ -81,6 +82,7 @@ class Situation:
     held_alone: Mapping[NodeId, int] = field(default_factory=dict)
     since_index: Mapping[NodeId, int] = field(default_factory=dict)  # of the first list with them
     eta_s: Mapping[NodeId, float] = field(default_factory=dict)  # of their resyncs that run
+    catalog_copies: Mapping[NodeId, CatalogCopy] = field(default_factory=dict)  # by who gets one
     removals: tuple[Removal, ...] = ()  # the newest last
     relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # members as they say
     absent: Mapping[str, Absent] = field(default_factory=dict)  # by name that is dialed in vain
@@ -263,9 +265,9 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
+        entries = f"{max(match, 0)} of {situation.commit_index} log entries"
         return Wait(
-            reason=f"{name} gets the catalog before it votes: {max(match, 0)} of "
-            f"{situation.commit_index} log entries",
+            reason=f"{name} gets the catalog before it votes: {situation.catalog_copies.get(node, entries)}",
             is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
         )
     proposed = members.with_member(

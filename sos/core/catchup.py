@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.clock import Clock
+from sos.core.rate import RecentRate
 from sos.telemetry import log
 
 _OWED_S: Final = 1.0  # late answers of a write arrive within this, and need no resync
@@ -29,11 +30,12 @@ _LOST_RETRY_TIMES: Final = 4
 _FEW_BLOBS: Final = 256  # cost little to go through, and one may replace a bad copy
 _COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
-# The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
-_RATE_S: Final = 30.0
 _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
 # From then on a job leaves its turn to others: it may take days, and yields to clients.
 _LONG_JOB_S: Final = 30.0
+# Without a word of a job. The thinnest link that still copies brings a block in a minute.
+_SILENT_S: Final = 300.0
+_FAILURES_MIN: Final = 6  # in a row, over half a minute: a node that starts again is no trouble
 _LOOKS: Final = 32  # that are remembered: more than those of ``_IN_SYNC_OWED_S``
 
 
@@ -84,8 +86,11 @@ class _Care:
     started: float = 0.0
     ended: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
-    # When how many bytes were done; the first is the last one before ``_RATE_S`` began.
-    marks: deque[tuple[float, int]] = field(default_factory=deque)
+    rate: RecentRate = field(default_factory=lambda: RecentRate(0.0))
+    heard_at: float = 0.0  # of the job that runs
+    # Why jobs failed as a whole, since one brought a byte or came to its end.
+    failures: int = 0
+    error: str = ""
     # When the log was committed how far.
     looks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=_LOOKS))
 
@@ -109,14 +114,16 @@ class _Care:
             self.lost, self.lost_pause_s = lost, 0.0
 
     def note(self, progress: dict[str, Any], now: float) -> None:
-        self.progress = progress
-        self.marks.append((now, progress.get("bytes_done", 0)))
-        while now - self.marks[1][0] >= _RATE_S:
-            self.marks.popleft()
+        """``progress`` is empty where the job only says that it looks through rows."""
+        self.heard_at = now
+        if progress:
+            self.progress = progress
+            self.rate.note(progress["bytes_done"], now)
 
-    def bytes_s(self, now: float) -> float:
-        (since, before), (_, done) = self.marks[0], self.marks[-1]
-        return max(done - before, 0) / max(now - since, 0.001)
+    def note_end(self, error: str | None) -> None:
+        has_copied = self.progress.get("bytes_done", 0) > 0
+        self.failures = 0 if error is None or has_copied else self.failures + 1
+        self.progress, self.error = {}, error or ""
 
     def retry_soon(self, now: float) -> None:
         """Something has changed: earlier failures say nothing of the next attempt."""
@@ -169,6 +176,8 @@ class CatchUp:
                 care.job_doubt = member.doubt
                 self._cancel_job(care.job_id)
             care.note_owed(member, now, commit_index)
+            if not member.blobs_owed and not _needs_comparison(care, now):
+                care.failures = 0  # no job will come that could succeed
             if self._is_due(member, care, now):
                 self._start(member, care, now)
 
@@ -201,7 +210,7 @@ class CatchUp:
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             care.job_id, care.ended = None, self._clock.monotonic()
-            care.progress = {}
+            care.note_end(None if is_done else str(values.get("error")))
             # Blobs that nobody can give stand in the owed list: comparing again would tell nothing new.
             if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
@@ -225,7 +234,7 @@ class CatchUp:
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt, care.job_compares = now, doubt, is_full
-        care.marks, care.job_lacked_room = deque([(now, 0)]), member.is_disk_low
+        care.rate, care.heard_at, care.job_lacked_room = RecentRate(now), now, member.is_disk_low
         care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
         if care.job_id is None:
             care.retry_at = now + _RETRY_S
@@ -241,6 +250,22 @@ class CatchUp:
                 care.note(values, self._clock.monotonic())
 
     # --- status -----------------------------------------------------------------------------------
+    def warnings(self) -> list[str]:
+        """Of resyncs that waiting does not end."""
+        now, told = self._clock.monotonic(), []
+        for node, care in self._care.items():
+            name = node.partition("@")[0]
+            if care.job_id is not None and now - care.heard_at >= _SILENT_S:
+                told.append(
+                    f"the resync of {name} has not moved for {now - care.heard_at:.0f} s: unless another line names a cause, "
+                    f"restart {name}, and if that does not help the leader; report it with their logs"
+                )
+            elif care.failures >= _FAILURES_MIN and not care.progress.get("bytes_done"):
+                told.append(
+                    f"the resync of {name} has failed {care.failures} times in a row ({care.error}): look at the log of {name}"
+                )
+        return told
+
     def is_compared(self, member: MemberView) -> bool:
         """Whether its owed list says all that is missing: never that of a learner, which has none."""
         care = self._care.get(member.node) if member.is_listed else None
@@ -259,7 +284,7 @@ class CatchUp:
         if care is None or care.job_id is None or "bytes_done" not in care.progress:
             return None
         shown = {name: care.progress.get(name) for name in _SHOWN}
-        return {**shown, "bytes_s": round(care.bytes_s(self._clock.monotonic()))}
+        return {**shown, "bytes_s": round(care.rate.bytes_s(self._clock.monotonic()))}
 
     def eta_s(self, node: NodeId) -> float | None:
         """Seconds that the running resync still takes at its recent pace; None when none runs or none is known."""
@@ -267,7 +292,7 @@ class CatchUp:
         if care is None or care.job_id is None:
             return None
         done, total = care.progress.get("bytes_done"), care.progress.get("bytes_total")
-        bytes_s = care.bytes_s(self._clock.monotonic())
+        bytes_s = care.rate.bytes_s(self._clock.monotonic())
         if not isinstance(done, int) or not isinstance(total, int) or not bytes_s:
             return None
         return round((total - done) / bytes_s, 1)

@@ -81,7 +81,9 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
     assert isinstance(step, Wait)
     if step.needs_person:
         return _stuck(step.reason, step)
-    return _working(step.reason, step, eta_s=situation.eta_s.get(newcomer.node))
+    copy = situation.catalog_copies.get(newcomer.node)
+    eta_s = situation.eta_s.get(newcomer.node) if copy is None else copy.eta_s
+    return _working(step.reason, step, eta_s=eta_s)
 
 
 def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:

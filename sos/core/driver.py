@@ -109,7 +109,6 @@ class MemberDriver:
         self._contacts.expected = {}
         self._raft.set_learners(())
         self._reach.update({})
-        self._reach.watch(())
         self._changes.reset()
         self._last_look.reset()
 
@@ -122,6 +121,7 @@ class MemberDriver:
         removals = self._removals()
         out = {removal.node for removal in removals}
         etas = {view.node: self._catch_up.eta_s(view.node) for view in views}
+        copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
         beyond = self._risks.beyond
         return Situation(
             leader=self._node,
@@ -156,6 +156,7 @@ class MemberDriver:
                 view.node: view.since_index for view in views if view.since_index is not None
             },
             eta_s={node: eta for node, eta in etas.items() if eta is not None},
+            catalog_copies={node: copy for node, copy in copies.items() if copy is not None},
             removals=removals,
             relocated=self._contacts.relocated.known(),
             absent=self._contacts.absent(),
@@ -204,9 +205,6 @@ class MemberDriver:
         """Look, and do the next thing. Twice a second while this node leads."""
         self._advance(self.situation(views))
         self._reach.update(self.learners)
-        running = {view.node for view in views if view.is_connected and view.is_fit}
-        running.discard(self._node)
-        self._reach.watch(one for one in self._raft.members.members if one.node in running)
 
     def turn(self) -> None:
         """At every turn of Raft: a newcomer on a busy cluster is close to the end of the log for moments only."""
@@ -225,9 +223,7 @@ class MemberDriver:
             step = follow(situation) or step
         self._contacts.expected = self._changes.expected(situation)
         self._feed(situation, admission.learners(situation) | self._changes.learners(situation))
-        self.warnings = (
-            admission.warnings(situation) + misplaced(situation) + self._reach.warnings()
-        )
+        self.warnings = admission.warnings(situation) + misplaced(situation)
         self._is_near = is_near
         if isinstance(step, ProposeList):
             self._propose(step, situation)

@@ -12,7 +12,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.catalog.model import NodeId
+from sos.catalog_copy import CatalogCopy
 from sos.clock import Clock
+from sos.core.cuts import Unreached
 from sos.core.handover import DiskReport
 from sos.core.messages import LogEnd, NodeReport
 from sos.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
@@ -63,6 +65,8 @@ class Peers:
         self._heard: dict[NodeId, _Heard] = {}
         self._disks: dict[NodeId, tuple[float, DiskReport]] = {}
         self._clocks: dict[NodeId, tuple[float, int]] = {}
+        self._unreached: dict[NodeId, tuple[float, Unreached]] = {}
+        self._copies: dict[NodeId, tuple[float, CatalogCopy]] = {}
         self._table: tuple[float, NodeId, dict[str, Any]] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
@@ -133,6 +137,8 @@ class Peers:
         self._heard.pop(peer, None)
         self._disks.pop(peer, None)
         self._clocks.pop(peer, None)
+        self._unreached.pop(peer, None)
+        self._copies.pop(peer, None)
 
     def take_disk(self, peer: NodeId, disk: DiskReport) -> None:
         self._disks[peer] = (self._clock.monotonic(), disk)
@@ -141,6 +147,22 @@ class Peers:
         """What the peer last said of its disk, if that is fresh."""
         at, disk = self._disks.get(peer, (0.0, None))
         return disk if self._clock.monotonic() - at <= _FRESH_S else None
+
+    def take_unreached(self, peer: NodeId, unreached: Unreached) -> None:
+        self._unreached[peer] = (self._clock.monotonic(), unreached)
+
+    def unreached(self) -> dict[NodeId, Unreached]:
+        """What each peer last said of that, if it is fresh."""
+        now = self._clock.monotonic()
+        return {peer: told for peer, (at, told) in self._unreached.items() if now - at <= _FRESH_S}
+
+    def take_catalog_copy(self, peer: NodeId, copy: CatalogCopy) -> None:
+        self._copies[peer] = (self._clock.monotonic(), copy)
+
+    def catalog_copy(self, peer: NodeId) -> CatalogCopy | None:
+        """The copy that the peer fetches; it says nothing more of one that has ended."""
+        at, copy = self._copies.get(peer, (0.0, None))
+        return copy if self._clock.monotonic() - at <= _UP_TO_DATE_S else None
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
         self._clocks[peer] = (self._clock.monotonic(), wall_ms)

@@ -72,6 +72,10 @@ class Inbox:
                 self._peers.has_held(peer, report.applied_index)
         elif kind is AppKind.DISK:
             self._peers.take_disk(peer, messages.check_disk(fields))
+        elif kind is AppKind.UNREACHED:
+            self._peers.take_unreached(peer, messages.check_unreached(fields))
+        elif kind is AppKind.CATALOG_COPY:
+            self._peers.take_catalog_copy(peer, messages.check_catalog_copy(fields))
         elif kind is AppKind.CLOCK and type(fields[0]) is int:
             self._peers.take_clock(peer, fields[0])
         elif kind is AppKind.LOG_END:

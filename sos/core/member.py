@@ -27,6 +27,7 @@ from sos.core.changes import Changes
 from sos.core.clocks import is_clock_off, time_of_majority
 from sos.core.compaction import Compaction
 from sos.core.contacts import Contacts
+from sos.core.cuts import Cuts
 from sos.core.disk_watch import DiskWatch
 from sos.core.driver import MemberDriver
 from sos.core.expiry import Expiry
@@ -210,6 +211,8 @@ class Member:
         self.raft.on_need_snapshot = lambda peer, index: self.snapshots.need(NodeId(peer), index)
         self.raft.may_elect = self.contacts.may_elect
         self.changes = Changes(clock=clock)
+        self.reach = Reach(self.jobs.start, clock)
+        self.cuts = Cuts(clock)
         self.driver = MemberDriver(
             node=self.node,
             clock=clock,
@@ -221,7 +224,7 @@ class Member:
             changes=self.changes,
             views=lambda: table.member_views(self),
             risks=self.risks,
-            reach=Reach(self.jobs.start, clock),
+            reach=self.reach,
             last_look=LastLook(self.catch_up, self.scrubs),
             away_s_min=config.test.wiped_away_s,
             level=self._needed_level,
@@ -379,6 +382,7 @@ class Member:
             self.expiry.reset()
             self.risks.reset()
             self.driver.reset()
+            self.cuts.reset()
         log.info("core.leader", leader=leader, term=self.raft.term, self_leads=self._is_leader)
         self.push_state()
 

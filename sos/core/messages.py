@@ -14,6 +14,8 @@ from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from sos.catalog.model import NodeId
+from sos.catalog_copy import CatalogCopy
+from sos.core.cuts import Unreached
 from sos.core.handover import DiskReport
 from sos.core.newcomers import Newcomer
 from sos.levels import FIRST
@@ -24,6 +26,7 @@ from sos.raft.messages import MEMBERS_MAX
 
 _REQUEST_ID_BYTES: Final = 16
 _ADDRESS_CHARS_MAX: Final = 300
+_WHY_CHARS_MAX: Final = 500  # it goes into the table, which all members get twice a second
 
 
 class AppKind(IntEnum):
@@ -45,6 +48,8 @@ class AppKind(IntEnum):
     DISK = 16  # beside the report: a node that does not know it refuses it alone
     CLOCK = 17
     LOG_END = 18
+    UNREACHED = 22
+    CATALOG_COPY = 23
 
 
 class AppRefused(ValueError):
@@ -140,6 +145,33 @@ def check_log_end(fields: Sequence[Any]) -> LogEnd:
     """Raises: AppRefused."""
     kinds = (int,) * (4 if len(fields) >= 4 else 2)
     return LogEnd(*known_fields(fields, kinds, "the end of a log"))
+
+
+def encode_unreached(unreached: Unreached) -> bytes:
+    """To the leader, twice a second."""
+    return pack([int(AppKind.UNREACHED), list(unreached.cores), dict(unreached.blob_ports)])
+
+
+def check_unreached(fields: Sequence[Any]) -> Unreached:
+    """Raises: AppRefused."""
+    cores, ports = known_fields(fields, (list, dict), "a word on who is not reached")
+    if not all(type(text) is str for text in (*cores, *ports, *ports.values())):
+        raise AppRefused("node ids and reasons are texts")
+    whys = {node: why[:_WHY_CHARS_MAX] for node, why in ports.items()}
+    return Unreached(cores=tuple(cores), blob_ports=whys)
+
+
+def encode_catalog_copy(copy: CatalogCopy) -> bytes:
+    """To the leader, twice a second while a copy is fetched."""
+    return pack([int(AppKind.CATALOG_COPY), *copy])
+
+
+def check_catalog_copy(fields: Sequence[Any]) -> CatalogCopy:
+    """Raises: AppRefused."""
+    copy = CatalogCopy(*known_fields(fields, (str, int, int, int), "a word on a copy"))
+    if len(copy.source) > _ADDRESS_CHARS_MAX:
+        raise AppRefused("a name is too long")
+    return copy
 
 
 def encode_table(table: dict[str, Any]) -> bytes:

@@ -97,7 +97,8 @@ class CoreMetrics:
         column("sos_member_bytes_owed", "bytes_owed", "Bytes of these replicas")
         column("sos_member_resync_blobs_left", "blobs_left", "Of its running resync; an estimate")
         column("sos_member_resync_bytes_left", "bytes_left", "Bytes of these blobs")
-        column("sos_member_eta_seconds", "eta_s", "Rest of its running resync at the present rate")
+        column("sos_member_catalog_bytes_left", "catalog_left", "Of the copy that it gets")
+        column("sos_member_eta_seconds", "eta_s", "Rest of that copy or resync at the present rate")
         column("sos_member_disk_low", "disk_low", "1: below its disk reserve")
         column(
             "sos_member_disk_full", "disk_full", "1: it takes no log entries until there is space"
@@ -207,6 +208,8 @@ class CoreMetrics:
 
 def _left(row: dict[str, Any]) -> dict[str, int]:
     """What a member owes is not known before its comparison has ended, and that copies as it goes."""
+    if (copy := row.get("catalog_copy")) and copy["bytes_total"]:
+        return {"catalog_left": copy["bytes_total"] - copy["bytes_done"]}
     now = row.get("resync")
     if not now:
         return {}

@@ -390,6 +390,7 @@ class CoreProcess:
         if self._member is not None:
             self._member.catch_up.progress(job_id, values)
             self._member.scrubs.progress(job_id, values)
+            self._member.snapshots.take_progress(job_id, values)
 
     def on_job_done(
         self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]

@@ -1,4 +1,4 @@
-"""Whether the leader's gateway reaches the blob ports of members, and of nodes that are to become ones (docs/decisions/0092).
+"""Whether this node's gateway reaches the blob ports of members and, if it leads, of nodes that are to become ones (docs/decisions/0092).
 
 The log comes to a newcomer over a connection that it made itself; blobs are sent to the address that it tells. And a member whose
 blob port is closed misses no entry of the log.
@@ -29,7 +29,7 @@ class _Probe:
 
 
 class Reach:
-    """Driven twice a second while this node leads; one answer is enough for as long as a learner stays one."""
+    """Driven twice a second; one answer is enough for as long as a learner stays one."""
 
     def __init__(self, start_job: StartJob, clock: Clock) -> None:
         self._start_job = start_job
@@ -75,12 +75,10 @@ class Reach:
             if probe.trouble is not None
         }
 
-    def warnings(self) -> list[str]:
-        """One for each member that does not answer."""
-        return [
-            f"the leader cannot reach the blob port of {one.name}, {one.blob_address} ({probe.trouble}): open that port, "
-            f"or restart {one.name} if its machine got another address, unless it is the leader that lacks descriptors or memory; "
-            "until then that member gets no body above 16 KiB"
+    def closed(self) -> dict[NodeId, str]:
+        """Members that do not answer, and why."""
+        return {
+            NodeId(one.node): probe.trouble or ""
             for one, probe in self._of_members.items()
             if probe.failures >= _FAILURES_MIN
-        ]
+        }

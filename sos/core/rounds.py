@@ -12,15 +12,17 @@ from sos.catalog.model import NodeId
 from sos.clock import Clock
 from sos.core import messages, table
 from sos.core.catchup import MemberView
+from sos.core.cuts import Unreached
 from sos.core.floor import FloorSamples
 from sos.core.gossip import check_digests, who_differs
 from sos.core.handover import DiskReport, HandOver, Successor, fastest
 from sos.core.messages import NodeReport
 from sos.core.risk import Copies
-from sos.core.stalls import stall_warnings
+from sos.core.stalls import leaders_warnings
 from sos.core.stopped import StoppedReaders
 from sos.errors import FatalStop, OutcomeUnknown, Unavailable
 from sos.raft.epochs import count_of
+from sos.raft.members import Member as RaftMember
 from sos.raft.messages import encode_members
 from sos.telemetry import log
 
@@ -95,6 +97,7 @@ class Rounds:
         node.proposer.is_held_up = self._is_held_up_by_full_disks()
         node.contacts.announce()
         node.follow_list()
+        self._tell_leader()
         if node.raft.is_leader:
             self._record_recovery()
             if node.may_raise_level():
@@ -109,12 +112,13 @@ class Rounds:
             )
             node.expiry.update()
             self._look_for_risk(views)
+            node.cuts.update(self._heard(), node.peers.unreached())
             frame = messages.encode_table(
                 {
                     "members": table.member_rows(node, views),
                     "acknowledged_index": node.raft.acknowledged_index,
                     "waiting": table.waiting_rows(node),
-                    "warnings": node.driver.warnings + stall_warnings(node),
+                    "warnings": leaders_warnings(node),
                     "risk": list(node.risks.shown),
                 }
             )
@@ -124,6 +128,30 @@ class Rounds:
         node.own.expire()
         node.scrubs.update()
         node.push_state()
+
+    def _heard(self) -> list[RaftMember]:
+        """The members with a fresh report, this one among them."""
+        node = self._member
+        return [one for one in node.raft.members.members if node.peers.report(NodeId(one.node))]
+
+    def _tell_leader(self) -> None:
+        """What only this node sees: how far its copy of the catalog is, and whom it does not reach."""
+        node = self._member
+        fit = [
+            one
+            for one in self._heard()
+            if one.node != node.node
+            and (told := node.peers.report(NodeId(one.node)))
+            and told.is_fit
+        ]
+        node.reach.watch(fit if node.contacts.is_listed and node.has_gateway else ())
+        unreached = Unreached(cores=tuple(node.contacts.away_s()), blob_ports=node.reach.closed())
+        if node.raft.is_leader:
+            node.peers.take_unreached(node.node, unreached)
+        elif (leader := node.raft.leader) is not None:
+            node.raft.send_app(leader, messages.encode_unreached(unreached))
+        if (fetch := node.snapshots.progress()) is not None:
+            node.raft.send_app(fetch[0], messages.encode_catalog_copy(fetch[1]))
 
     def _is_held_up_by_full_disks(self) -> bool:
         """Whether the members within reach are a majority, and those of them that take entries are none."""

@@ -14,9 +14,11 @@ from typing import Any, Final
 
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore, check_snapshot, snapshot_members
+from sos.catalog_copy import CatalogCopy
 from sos.core.log_holds import RENEW_S
 from sos.core.members import to_raft_list
 from sos.core.messages import encode_hold_log, encode_point_question
+from sos.core.rate import RecentRate
 from sos.errors import Corruption, Shortage
 from sos.packing import PackingError, pack, unpack
 from sos.raft.node import RaftNode
@@ -98,12 +100,31 @@ class SnapshotFetch:
         self._failures: Counter[NodeId] = Counter()
         self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
         self._job_id: int | None = None
+        self._bytes = (0, 0)  # of the fetch that runs: done, and in all
+        self._rate = RecentRate(self._loop.time())
         self._failure: tuple[float, str] | None = None  # of the last fetch: when, and in words
         self.installed: Callable[[], None] = lambda: None  # told after an installation
 
     @property
     def is_running(self) -> bool:
         return self._task is not None
+
+    def progress(self) -> tuple[NodeId, CatalogCopy] | None:
+        """The leader that asked for the fetch that runs, and how far that is."""
+        if self._running is None:
+            return None
+        leader, source = self._running
+        bytes_s = round(self._rate.bytes_s(self._loop.time()))
+        return leader, CatalogCopy(source.partition("@")[0], *self._bytes, bytes_s)
+
+    def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
+        """A running job said how far it is."""
+        if job_id != self._job_id:
+            return
+        if not self._bytes[1]:  # the wait for the source says nothing of the link
+            self._rate = RecentRate(self._loop.time())
+        self._bytes = (values["bytes_done"], values["bytes_total"])
+        self._rate.note(values["bytes_done"], self._loop.time())
 
     def warnings(self) -> list[str]:
         """Why this node stays behind, while it tries again."""
@@ -134,7 +155,7 @@ class SnapshotFetch:
 
     async def _run(self, leader: NodeId, source: NodeId) -> None:
         self._fetches += 1
-        self._running = (leader, source)
+        self._running, self._bytes = (leader, source), (0, 0)
         # One has the entries at the boundary of the copy, the other those behind it.
         holders = sorted({source, leader})
         holding = self._loop.create_task(self._hold_log(holders, self._fetches))

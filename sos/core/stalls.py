@@ -1,4 +1,4 @@
-"""What stands still although barriers pass, so that every node is ready and in sync. The leader tells it to all."""
+"""What waits or stands still although barriers pass, so that every node is ready. The leader tells it to all."""
 
 from __future__ import annotations
 
@@ -15,9 +15,15 @@ if TYPE_CHECKING:
 _NO_WRITES_S: Final = 2.5 * COMMIT_S_MAX
 
 
-def stall_warnings(leader: Member) -> list[str]:
-    """Of a node that leads."""
-    return _of_writes(leader) + _of_disks(leader)
+def leaders_warnings(leader: Member) -> list[str]:
+    """All that a node which leads tells the others: what newcomers wait for, cuts, and what stands still."""
+    return [
+        *leader.driver.warnings,
+        *leader.cuts.warnings,
+        *leader.catch_up.warnings(),
+        *_of_writes(leader),
+        *_of_disks(leader),
+    ]
 
 
 def _of_writes(leader: Member) -> list[str]:

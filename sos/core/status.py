@@ -8,7 +8,7 @@ from sos import __version__
 from sos.catalog.model import NodeId
 from sos.core.member import Member
 from sos.core.risk import Risk
-from sos.core.stalls import stall_warnings
+from sos.core.stalls import leaders_warnings
 from sos.core.table import member_rows, member_views, waiting_rows
 from sos.disk import name_exists
 from sos.errors import OTHER_COPIES_ADVICE
@@ -119,7 +119,7 @@ def _member_warnings(member: Member) -> list[str]:
     """What newcomers wait for and what stands still, as the leader sees it, and this node itself if it is a newcomer."""
     leader = member.leader
     if leader == member.node:
-        return member.driver.warnings + stall_warnings(member)
+        return leaders_warnings(member)
     table = member.peers.table(None if leader is None else NodeId(leader))
     told = table.get("warnings") if table is not None else None
     if isinstance(told, list):

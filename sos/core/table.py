@@ -71,6 +71,7 @@ def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]
         listed = by_node[view.node]
         report = member.peers.report(view.node)
         disk = member.peers.disk(view.node)
+        copy = member.peers.catalog_copy(view.node)
         is_compared = member.catch_up.is_compared(view)
         rows.append(
             {
@@ -85,7 +86,8 @@ def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]
                 "in_sync": member.catch_up.is_in_sync(view),
                 "blobs_owed": view.blobs_owed if is_compared else None,
                 "bytes_owed": view.bytes_owed if is_compared else None,
-                "eta_s": member.catch_up.eta_s(view.node),
+                "eta_s": member.catch_up.eta_s(view.node) if copy is None else copy.eta_s,
+                "catalog_copy": None if copy is None else copy._asdict(),
                 "resync": member.catch_up.resync(view.node),
                 "disk_low": view.is_disk_low,
                 "free_bytes": None if report is None else report.free_bytes,

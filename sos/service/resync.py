@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from sos.service.members import MemberAddresses
 
 _PAGE: Final = 4096  # ids a page: 64 KiB on the wire
+_SIGN_OF_LIFE_ROWS: Final = 4096
 _COMPARISON_BYTES: Final = 8
 # After each page of rows: half of the time of the leader's gateway is its clients'.
 _REST_S: Final = 0.001
@@ -82,8 +83,10 @@ class _Progress:
         }
 
     def saw(self, size_bytes: int, *, is_missing: bool) -> None:
-        """One more row."""
+        """One more row. Millions of which none is missing take minutes: an empty report says that the job lives."""
         self.rows_seen += 1
+        if self.rows_seen % _SIGN_OF_LIFE_ROWS == 0:
+            self.report({})
         self.row_bytes_seen += size_bytes
         if is_missing:
             self.blobs_missing += 1

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from sos.clock import Clock, IdSource
     from sos.service.courtesy import Courtesy
     from sos.service.members import MemberAddresses
+    from sos.service.resync import Report
     from sos.siblings import Siblings
 
 ROUTE: Final = "/snapshot/"
@@ -215,8 +216,11 @@ class SnapshotFetcher:
         self._on_fatal = on_fatal
         self._too_large: tuple[float, int] | None = None  # when a copy found no room, and its bytes
 
-    async def fetch(self, node: NodeId) -> dict[str, Any]:
-        """``{"path": file}``: a whole, durable, verified copy; the core removes or installs it. Raises: Unavailable."""
+    async def fetch(self, node: NodeId, report: Report = lambda _: None) -> dict[str, Any]:
+        """``{"path": file}``: a whole, durable, verified copy; the core removes or installs it.
+
+        ``report`` is told ``bytes_done`` and ``bytes_total`` from the peer's answer on. Raises: Unavailable.
+        """
         found = self._members.of(frozenset((node,)))
         if not found:
             raise Unavailable(f"{node} is no member")
@@ -229,7 +233,7 @@ class SnapshotFetcher:
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
-            await self._copy(found[0], token, descriptor)
+            await self._copy(found[0], token, descriptor, report)
             await to_its_end(asyncio.to_thread(os.fsync, descriptor))
             await self._verify(path)
         except BaseException as error:
@@ -240,7 +244,7 @@ class SnapshotFetcher:
             os.close(descriptor)
         return {"path": str(path)}
 
-    async def _copy(self, peer: PeerAddress, token: str, descriptor: int) -> None:
+    async def _copy(self, peer: PeerAddress, token: str, descriptor: int, report: Report) -> None:
         offset, size_bytes, attempts = 0, -1, 0
         while attempts < _ATTEMPTS_MAX:
             attempts += 1
@@ -251,11 +255,13 @@ class SnapshotFetcher:
                 ) as answer:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
+                    report({"bytes_done": offset, "bytes_total": size_bytes})
                     async for piece, _ in answer.body():
                         await to_its_end(
                             asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
+                        report({"bytes_done": offset, "bytes_total": size_bytes})
                         if piece:
                             attempts = 0
                         if offset % COPY_SYNC_BYTES < len(piece):

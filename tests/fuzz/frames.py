@@ -35,6 +35,8 @@ _FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
     AppKind.REPORT: messages.check_report,
     AppKind.DISK: messages.check_disk,
     AppKind.LOG_END: messages.check_log_end,
+    AppKind.UNREACHED: messages.check_unreached,
+    AppKind.CATALOG_COPY: messages.check_catalog_copy,
     AppKind.JOIN: lambda fields: messages.check_join(_PEER, fields),
     AppKind.MEMBERS: messages.check_members,
 }

@@ -437,6 +437,28 @@ def test_rotten_small_bodies_are_put_back_although_the_look_at_their_mark_fails(
     assert run.cluster.world.wait_for(lambda: not suspicion.has_rotten_bodies(catalog), 5.0)
 
 
+def test_a_background_task_of_a_gateway_begins_again_after_an_error(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 45: it ended with one line in the log; here the node was never in sync again."""
+    catalog, clear = run.machine.catalog.directory, suspicion.clear_rotten_bodies
+    errors = [MemoryError()]
+
+    def fail_once(directory: Path) -> None:
+        if errors:
+            raise errors.pop()
+        clear(directory)
+
+    suspicion.note_rotten_bodies(catalog)
+    monkeypatch.setattr(suspicion, "clear_rotten_bodies", fail_once)
+    monkeypatch.setattr("tests.sim.nodes.schedule._BUGS", frozenset())
+
+    run.machine.kill_gateway(0)
+
+    run.until(lambda: not errors)
+    assert run.cluster.world.wait_for(lambda: not suspicion.has_rotten_bodies(catalog), 10.0)
+
+
 def _put_back_catalog(run: Run, writes: int) -> None:
     """``run.machine`` is down, and its catalog alone is as it was so many writes ago."""
     directory = run.machine.catalog.directory

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import shutil
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -15,13 +16,14 @@ import pytest
 from sos.catalog.answers import Rejection
 from sos.catalog.environment import generation_directory
 from sos.catalog.model import NodeId
+from sos.cli.doctor import diagnose
 from sos.errors import Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB, MIB
 from sos.service.snapshots import SnapshotServer
 from tests.crash.calls import Run, _read, _target
 from tests.sim.nodes.clients import etag_of
-from tests.sim.nodes.status import warnings
+from tests.sim.nodes.status import status, warnings
 
 _INSTALLED: Final = "core.snapshot.installed install"
 _GAP_S_MAX: Final = 1.0
@@ -144,6 +146,60 @@ def test_another_member_gives_the_copy_that_the_leader_cannot(
 
     assert cluster.leader() is leader
     run.check()
+
+
+@pytest.fixture
+def thin_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A copy of the catalog comes in pieces of 4 KiB, ten a second."""
+    pieces = SnapshotServer._pieces
+
+    async def slowly(*arguments: Any) -> AsyncIterator[tuple[bytes, int]]:
+        async for piece in pieces(*arguments):
+            await asyncio.sleep(0.1)
+            yield piece
+
+    monkeypatch.setattr("sos.service.snapshots.BLOCK_BYTES", 4 * KIB)
+    monkeypatch.setattr(SnapshotServer, "_pieces", slowly)
+
+
+@pytest.mark.usefixtures("thin_link")
+def test_every_node_shows_how_far_a_copy_is(run: Run) -> None:
+    """A large catalog takes hours, in which the member was only "not in sync"."""
+    cluster, name = run.cluster, run.machine.name
+    _leave_behind(run)
+    (third,) = (m for m in cluster.machines.values() if m not in (cluster.leader(), run.machine))
+
+    def row() -> dict[str, Any]:
+        return next(one for one in status(third)["members"] if one["name"] == name)
+
+    cluster.heal()
+    run.until(lambda: bool(row().get("catalog_copy")) and row()["catalog_copy"]["bytes_done"] > 0)
+    first = row()["catalog_copy"]
+    cluster.world.run_for(1.0)
+    later, eta_s, began = row()["catalog_copy"], row()["eta_s"], cluster.world.now
+
+    assert first["bytes_done"] < later["bytes_done"] < later["bytes_total"]
+    assert any(f"{name} is not in sync: a copy of" in one.what for one in diagnose(status(third)))
+    run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
+    assert cluster.world.now - began == pytest.approx(eta_s, abs=1.5)
+    run.until(lambda: row()["catalog_copy"] is None)
+
+
+@pytest.mark.usefixtures("thin_link")
+def test_member_add_shows_how_far_the_copy_is(run: Run) -> None:
+    """It said "0 of 160 log entries" all the time."""
+    cluster = run.cluster
+    for number in range(150):  # more than the log keeps
+        run.put(f"written-{number % 30}", 9_000)
+    cluster.world.run_for(3.0)
+    new = cluster.add("n4", "10.0.0.4")
+    new.start()
+    add = {"action": "add", "name": "n4", "address": str(new.config.node.address)}
+
+    said = cluster.change(add, seconds=3.0)
+
+    assert "MiB/s" in said["step"], said
+    assert said["eta_s"] > 0
 
 
 def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict[str, int]) -> None:

@@ -517,6 +517,21 @@ def test_rate_and_time_left_follow_the_last_half_minute() -> None:
     assert care.eta_s(N2) == 60.0
 
 
+def test_signs_of_life_are_no_progress_and_no_reason_to_warn() -> None:
+    """A comparison of a hundred million blobs takes an hour."""
+    clock, jobs = ManualClock(), Jobs()
+    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    care.update([_member()], commit_index=1)
+
+    for _ in range(60):
+        clock.advance(60)
+        care.progress(1, {})
+
+    assert (care.warnings(), care.resync(N2)) == ([], None)
+    clock.advance(300)
+    assert len(care.warnings()) == 1
+
+
 def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() -> None:
     """Design 10: the full comparison is the truth; the owed list only saves time."""
     clock, jobs = ManualClock(), Jobs()

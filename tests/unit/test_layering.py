@@ -102,6 +102,7 @@ PURE = frozenset(
         *("sos.limits", "sos.errors", "sos.packing", "sos.checksum", "sos.settings", "sos.values"),
         "sos.cipher",
         "sos.levels",
+        *("sos.catalog_copy", "sos.core.cuts", "sos.core.rate"),
         "sos.blob.stride",
         "sos.catalog.model",
         "sos.catalog.commands",
@@ -442,6 +443,7 @@ def test_broad_excepts_stand_where_they_may() -> None:
     """
     allowed = {"sos.s3.app", "sos.blob.peer", "sos.link.client", "sos.admin.http", "sos.raft.node"}
     allowed |= {"sos.service.upkeep", "sos.service.rotten", "sos.service.scrub", "sos.cli.prove"}
+    allowed |= {"sos.gateway"}
     wrong = [
         module.name
         for module in MODULES.values()

@@ -425,7 +425,7 @@ def test_the_total_is_told_from_the_start() -> None:
 
     bed.run()
 
-    assert {step["blobs_total"] for step in bed.progress} == {4 * RESYNC_BATCH_BLOBS}
+    assert {step["blobs_total"] for step in bed.progress if step} == {4 * RESYNC_BATCH_BLOBS}
 
     has_half = Bed()
     has_half.catalog.name(*range(1, 4 * RESYNC_BATCH_BLOBS + 1, 2), holders=(N1, N2))
@@ -434,7 +434,7 @@ def test_the_total_is_told_from_the_start() -> None:
 
     has_half.run()
 
-    for step in has_half.progress:
+    for step in filter(None, has_half.progress):
         assert abs(step["blobs_total"] - 2 * RESYNC_BATCH_BLOBS) <= 1
 
 
@@ -447,7 +447,18 @@ def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
 
     bed.run()
 
-    assert {step["blobs_total"] for step in bed.progress} == {6 * RESYNC_BATCH_BLOBS}
+    assert {step["blobs_total"] for step in bed.progress if step} == {6 * RESYNC_BATCH_BLOBS}
+
+
+def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
+    """The leader warns of a job that is silent for minutes."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 5000), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+
+    bed.run()
+
+    assert bed.progress == [{}]
 
 
 @pytest.mark.parametrize("size", [SIZE, 16 * MIB])

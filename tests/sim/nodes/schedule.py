@@ -65,7 +65,9 @@ _KINDS: Final[dict[str, Callable[[random.Random], float]]] = {
 }
 _RARE: Final = {"blackout": 0.2, "sync_fails": 0.3}
 _SHOWN: Final = ("decision",)  # of a logged event: part of its counter
-_BUGS: Final = frozenset({"blob.peer.bug", "core.digests.differ", "upkeep.failed"})
+_BUGS: Final = frozenset(
+    {"blob.peer.bug", "core.digests.differ", "gateway.task.failed", "upkeep.failed"}
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

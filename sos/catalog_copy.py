@@ -1,0 +1,33 @@
+"""How far a copy of the catalog is: as cores tell it, `/status` shows it, and a person reads it. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from sos.limits import MIB
+
+
+class CatalogCopy(NamedTuple):
+    """``source``: the name of who gives it. ``bytes_total`` is 0 until that one has written it."""
+
+    source: str
+    bytes_done: int
+    bytes_total: int
+    bytes_s: int
+
+    @property
+    def eta_s(self) -> float | None:
+        """Until the last byte is here, at the recent rate; None if that is not known, or over."""
+        left = self.bytes_total - self.bytes_done
+        return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
+
+    def __str__(self) -> str:
+        copy = f"a copy of the catalog of {self.source}"
+        if not self.bytes_total:
+            return f"{copy} is being made there"
+        if self.bytes_done >= self.bytes_total:
+            return f"{copy} has come, {self.bytes_total / MIB:.1f} MiB, and is being checked"
+        return (
+            f"{copy} is on its way, {self.bytes_done / MIB:.1f} of {self.bytes_total / MIB:.1f} MiB, "
+            f"{self.bytes_s / MIB:.1f} MiB/s"
+        )

@@ -1,0 +1,99 @@
+"""What goes wrong or takes long out of the leader's sight is told on every node. Times are virtual."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from typing import Any
+
+import pytest
+
+from sos.cli.doctor import Severity, diagnose
+from sos.errors import Unavailable
+from sos.service.puller import Puller
+from tests.crash.calls import Run
+from tests.sim.nodes.machine import Machine
+from tests.sim.nodes.status import status, warnings
+
+
+def test_two_followers_that_do_not_reach_each_other_are_at_risk(run: Run) -> None:
+    """All are in sync, and the leader's doctor found nothing; without that leader nobody would be elected."""
+    cluster, (leader, one, two) = run.cluster, run.roles()
+    cluster.streams.cut |= {(one.name, two.name), (two.name, one.name)}
+
+    run.until(lambda: bool(diagnose(status(leader))))
+
+    (finding,) = diagnose(status(leader))
+    assert finding.severity is Severity.AT_RISK
+    assert f"{one.name} and {two.name} have had no connection" in finding.what
+    cluster.heal()
+    run.until(lambda: not diagnose(status(leader)))
+
+
+def test_a_member_that_comes_back_is_not_called_cut_off(run: Run) -> None:
+    """The leader has it again before the last word of the third one says so."""
+    cluster, (leader, away, _) = run.cluster, run.roles()
+    cluster.retire(away)
+    cluster.world.run_for(12.0)
+    cluster.machines[away.name] = away
+
+    assert not cluster.world.wait_for(lambda: bool(warnings(leader)), 5.0, step_s=0.05)
+    assert cluster.is_whole()
+
+
+def test_a_leader_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
+    """It gets its blobs late, by asking for them, and so looks well at rest."""
+    cluster, (leader, one, two) = run.cluster, run.roles()
+    address = str(leader.config.node.blob_listen)
+    listener = cluster.streams.listeners.pop(address)  # as behind a firewall
+    leader.kill_gateway(0)  # with it go the connections that were open
+
+    told = f"{one.name}, {two.name} cannot reach the blob port of {leader.name}, {address}"
+    run.until(lambda: any(told in text for text in warnings(one)))
+
+    cluster.streams.listeners[address] = listener
+    run.until(lambda: not warnings(one))
+
+
+def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:
+    """A member that comes back in a moment, and the other follower."""
+    run.asked, away, other = run.roles()
+    run.cluster.retire(away)
+    run.put("missed", 20_000)
+    run.cluster.machines[away.name] = away
+    return away, other
+
+
+def test_a_resync_that_hangs_is_warned_of(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The doctor said "wait" for ever."""
+    monkeypatch.setattr("sos.core.catchup._SILENT_S", 8.0)
+    away, other = _miss_a_blob(run)
+
+    async def hang(*_: Any) -> None:
+        await asyncio.Event().wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("sos.service.resync.Resync._ask", hang)
+        run.until(lambda: any(f"resync of {away.name} has not moved" in w for w in warnings(other)))
+
+    away.kill()
+    run.until(lambda: run.cluster.is_whole() and not warnings(other))
+
+
+def test_a_resync_that_fails_again_and_again_says_why(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the log of the leader knew."""
+    away, other = _miss_a_blob(run)
+
+    async def refuse(*_: Any) -> AsyncGenerator[None, None]:
+        raise Unavailable("no thread is to be had")
+        yield
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Puller, "pull", refuse)
+        run.until(lambda: bool(warnings(other)))
+        (text,) = warnings(other)
+
+    assert f"resync of {away.name} has failed" in text
+    run.until(lambda: run.cluster.is_whole() and not warnings(other))
