@@ -8,12 +8,16 @@ from sos.limits import MIB
 
 
 class CatalogCopy(NamedTuple):
-    """``source``: the name of who gives it. ``bytes_total`` is 0 until that one has written it."""
+    """``source``: the name of who gives it. ``bytes_total`` is 0 until that one has written it.
+
+    ``last_error``: why the attempt before this one failed; empty if there was none.
+    """
 
     source: str
     bytes_done: int
     bytes_total: int
     bytes_s: int
+    last_error: str
 
     @property
     def eta_s(self) -> float | None:
@@ -22,12 +26,12 @@ class CatalogCopy(NamedTuple):
         return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
 
     def __str__(self) -> str:
-        copy = f"a copy of the catalog of {self.source}"
+        failed = f" (an attempt has failed: {self.last_error})" if self.last_error else ""
+        return f"a copy of the catalog of {self.source} {self._step()}{failed}"
+
+    def _step(self) -> str:
         if not self.bytes_total:
-            return f"{copy} is being made there"
+            return "is asked for"
         if self.bytes_done >= self.bytes_total:
-            return f"{copy} has come, {self.bytes_total / MIB:.1f} MiB, and is being checked"
-        return (
-            f"{copy} is on its way, {self.bytes_done / MIB:.1f} of {self.bytes_total / MIB:.1f} MiB, "
-            f"{self.bytes_s / MIB:.1f} MiB/s"
-        )
+            return f"has come, {self.bytes_total / MIB:.1f} MiB, and is being checked"
+        return f"is on its way, {self.bytes_done / MIB:.1f} of {self.bytes_total / MIB:.1f} MiB, {self.bytes_s / MIB:.1f} MiB/s"

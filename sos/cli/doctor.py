@@ -330,6 +330,8 @@ def _until_in_sync(row: dict[str, Any]) -> str:
     """A copy that meets the reserve is removed again: a disk that is too small may never be low."""
     if _lacks_room(row):
         return "it gets no copies before its disk has room"
+    if (row.get("catalog_copy") or {}).get("last_error"):
+        return f"it tries again; unless the copy now goes on, mend what the line or the log of {row['name']} names"
     owed, free = row.get("bytes_owed"), row.get("free_bytes")
     if not owed or free is None or owed + DISK_RESERVE_BYTES <= free:
         return "wait"

@@ -35,7 +35,9 @@ _JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of
 _LONG_JOB_S: Final = 30.0
 # Without a word of a job. The thinnest link that still copies brings a block in a minute.
 _SILENT_S: Final = 300.0
-_FAILURES_MIN: Final = 6  # in a row, over half a minute: a node that starts again is no trouble
+# So many jobs in a row have failed, over so long, before that is told: a node that starts again is no trouble.
+_FAILURES_MIN: Final = 6
+_FAILING_S: Final = 30.0
 _LOOKS: Final = 32  # that are remembered: more than those of ``_IN_SYNC_OWED_S``
 
 
@@ -88,9 +90,12 @@ class _Care:
     progress: dict[str, Any] = field(default_factory=dict)
     rate: RecentRate = field(default_factory=lambda: RecentRate(0.0))
     heard_at: float = 0.0  # of the job that runs
-    # Why jobs failed as a whole, since one brought a byte or came to its end.
+    # Jobs in a row that brought no byte and left something: how many, since when, and why the last one.
     failures: int = 0
+    failing_since: float = 0.0
     error: str = ""
+    # Blobs that do not come are told of otherwise: it has no room, nobody has them, or a holder is away.
+    is_excused: bool = False
     # When the log was committed how far.
     looks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=_LOOKS))
 
@@ -120,10 +125,22 @@ class _Care:
             self.progress = progress
             self.rate.note(progress["bytes_done"], now)
 
-    def note_end(self, error: str | None) -> None:
-        has_copied = self.progress.get("bytes_done", 0) > 0
-        self.failures = 0 if error is None or has_copied else self.failures + 1
-        self.progress, self.error = {}, error or ""
+    def note_end(self, error: str | None, now: float) -> None:
+        if not self.failures:
+            self.failing_since = now
+        self.failures = 0 if error is None or self._has_copied() else self.failures + 1
+        self.progress, self.error, self.ended = {}, error or "", now
+
+    def _has_copied(self) -> bool:
+        return bool(self.progress.get("bytes_done"))
+
+    def keeps_failing(self, now: float) -> bool:
+        """Not while a job goes on that may succeed, nor when none is started any more."""
+        if self.failures < _FAILURES_MIN or now - self.failing_since < _FAILING_S:
+            return False
+        if self.job_id is None:
+            return now - self.ended <= 2 * _RETRY_S_MAX
+        return not self._has_copied() and self.heard_at - self.started < _FAILING_S
 
     def retry_soon(self, now: float) -> None:
         """Something has changed: earlier failures say nothing of the next attempt."""
@@ -158,6 +175,7 @@ class CatchUp:
         """Start the jobs that are due."""
         now = self._clock.monotonic()
         connected = {member.node for member in members if member.is_connected}
+        is_one_away = len(connected) < len(members)
         gone = self._care.keys() - connected
         if gone or connected - self._care.keys():  # other holders can be asked, or fewer
             for care in self._care.values():
@@ -176,6 +194,7 @@ class CatchUp:
                 care.job_doubt = member.doubt
                 self._cancel_job(care.job_id)
             care.note_owed(member, now, commit_index)
+            care.is_excused = member.is_disk_low or member.owes_only_lost or is_one_away
             if not member.blobs_owed and not _needs_comparison(care, now):
                 care.failures = 0  # no job will come that could succeed
             if self._is_due(member, care, now):
@@ -209,15 +228,19 @@ class CatchUp:
         doubt, is_listed = member.doubt, member.is_listed
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
-            care.job_id, care.ended = None, self._clock.monotonic()
-            care.note_end(None if is_done else str(values.get("error")))
+            failed = values.get("failed", 0) if is_done else 0
+            why = values.get(
+                "error", f"no holder could give {failed} blobs, or it has no room for them"
+            )
+            is_trouble = not is_done or (failed and not care.is_excused)
+            care.job_id = None
+            care.note_end(why if is_trouble else None, self._clock.monotonic())
             # Blobs that nobody can give stand in the owed list: comparing again would tell nothing new.
             if care.job_compares and is_done:
                 care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
                 care.compared_listed = is_listed
             if not is_done:
                 care.lost_pause_s = 0.0
-            failed = values.get("failed", 0) if is_done else 0
             if failed:
                 care.owed_since = float("-inf")  # no write that is still under way
                 care.looks.clear()
@@ -228,9 +251,6 @@ class CatchUp:
                 return
             care.retry_at = self._clock.monotonic() + care.pause_s
             care.pause_s = min(2 * care.pause_s, _RETRY_S_MAX)
-            why = values.get(
-                "error", f"no holder could give {failed} blobs, or it has no room for them"
-            )
             log.warning("core.resync.failed", member=member.node, why=why)
 
         care.started, care.job_doubt, care.job_compares = now, doubt, is_full
@@ -260,9 +280,9 @@ class CatchUp:
                     f"the resync of {name} has not moved for {now - care.heard_at:.0f} s: unless another line names a cause, "
                     f"restart {name}, and if that does not help the leader; report it with their logs"
                 )
-            elif care.failures >= _FAILURES_MIN and not care.progress.get("bytes_done"):
+            elif care.keeps_failing(now):
                 told.append(
-                    f"the resync of {name} has failed {care.failures} times in a row ({care.error}): look at the log of {name}"
+                    f"the resync of {name} has failed {care.failures} times in a row ({care.error}): look at the logs of {name} and of the leader"
                 )
         return told
 

@@ -19,10 +19,13 @@ _APART_S: Final = 10.0
 
 @value()
 class Unreached:
-    """What one member does not reach: members without a connection, and blob ports of those that run, with why."""
+    """What one member does not reach: members without a connection, and blob ports of those that run, with why.
+
+    Those by address: a member that is behind may ask one that is out of date.
+    """
 
     cores: tuple[NodeId, ...]
-    blob_ports: Mapping[NodeId, str]
+    blob_ports: Mapping[str, str]
 
 
 class Cuts:
@@ -49,14 +52,14 @@ class Cuts:
         }
         self._apart_since = {pair: self._apart_since.get(pair, now) for pair in sorted(apart)}
         self.warnings = [
-            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run, so neither can elect the "
-            "other when the leader fails: open the way between their node ports; `sos status` on either says what it meets"
+            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run, and an election may need "
+            "it (of three members the next one does): open the way between their node ports; `sos status` on either says what it meets"
             for (one, other), since in self._apart_since.items()
             if now - since >= _APART_S
         ]
         for target in running:
-            node = NodeId(target.node)
-            whys = {one.name: its.blob_ports[node] for one, its in words if node in its.blob_ports}
+            port = target.blob_address
+            whys = {one.name: its.blob_ports[port] for one, its in words if port in its.blob_ports}
             if whys:
                 self.warnings.append(_closed_port(target, whys))
 

@@ -156,8 +156,8 @@ def check_unreached(fields: Sequence[Any]) -> Unreached:
     """Raises: AppRefused."""
     cores, ports = known_fields(fields, (list, dict), "a word on who is not reached")
     if not all(type(text) is str for text in (*cores, *ports, *ports.values())):
-        raise AppRefused("node ids and reasons are texts")
-    whys = {node: why[:_WHY_CHARS_MAX] for node, why in ports.items()}
+        raise AppRefused("node ids, addresses and reasons are texts")
+    whys = {address: why[:_WHY_CHARS_MAX] for address, why in ports.items()}
     return Unreached(cores=tuple(cores), blob_ports=whys)
 
 
@@ -168,10 +168,9 @@ def encode_catalog_copy(copy: CatalogCopy) -> bytes:
 
 def check_catalog_copy(fields: Sequence[Any]) -> CatalogCopy:
     """Raises: AppRefused."""
-    copy = CatalogCopy(*known_fields(fields, (str, int, int, int), "a word on a copy"))
-    if len(copy.source) > _ADDRESS_CHARS_MAX:
-        raise AppRefused("a name is too long")
-    return copy
+    kinds = (str, int, int, int, str)
+    source, done, total, bytes_s, error = known_fields(fields, kinds, "a word on a copy")
+    return CatalogCopy(source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_WHY_CHARS_MAX])
 
 
 def encode_table(table: dict[str, Any]) -> bytes:

@@ -75,10 +75,10 @@ class Reach:
             if probe.trouble is not None
         }
 
-    def closed(self) -> dict[NodeId, str]:
-        """Members that do not answer, and why."""
+    def closed(self) -> dict[str, str]:
+        """The blob addresses of members that do not answer, and why."""
         return {
-            NodeId(one.node): probe.trouble or ""
+            one.blob_address: probe.trouble or ""
             for one, probe in self._of_members.items()
             if probe.failures >= _FAILURES_MIN
         }

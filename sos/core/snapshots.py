@@ -10,7 +10,7 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore, check_snapshot, snapshot_members
@@ -74,6 +74,15 @@ def _entry(row: list[Any]) -> tuple[bytes, int, int]:
     return command, index, term
 
 
+class _Failure(NamedTuple):
+    """Of a fetch that ``leader`` asked for."""
+
+    at: float
+    leader: NodeId
+    source: NodeId
+    why: str
+
+
 class SnapshotFetch:
     """At most one fetch at a time, begun when Raft says that its log no longer reaches back far enough."""
 
@@ -102,7 +111,7 @@ class SnapshotFetch:
         self._job_id: int | None = None
         self._bytes = (0, 0)  # of the fetch that runs: done, and in all
         self._rate = RecentRate(self._loop.time())
-        self._failure: tuple[float, str] | None = None  # of the last fetch: when, and in words
+        self._failure: _Failure | None = None  # of the last fetch
         self.installed: Callable[[], None] = lambda: None  # told after an installation
 
     @property
@@ -110,12 +119,16 @@ class SnapshotFetch:
         return self._task is not None
 
     def progress(self) -> tuple[NodeId, CatalogCopy] | None:
-        """The leader that asked for the fetch that runs, and how far that is."""
-        if self._running is None:
+        """The leader that asked for a copy, and how far that is; also between two attempts."""
+        if self._running is not None:
+            leader, source = self._running
+            counts = (*self._bytes, round(self._rate.bytes_s(self._loop.time())))
+        elif (failure := self._recent_failure()) is not None:
+            leader, source, counts = failure.leader, failure.source, (0, 0, 0)
+        else:
             return None
-        leader, source = self._running
-        bytes_s = round(self._rate.bytes_s(self._loop.time()))
-        return leader, CatalogCopy(source.partition("@")[0], *self._bytes, bytes_s)
+        why = "" if self._failure is None else self._failure.why
+        return leader, CatalogCopy(source.partition("@")[0], *counts, why)
 
     def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
         """A running job said how far it is."""
@@ -128,9 +141,16 @@ class SnapshotFetch:
 
     def warnings(self) -> list[str]:
         """Why this node stays behind, while it tries again."""
-        if self._failure is None or self._loop.time() - self._failure[0] > _TOLD_S:
+        if (failure := self._recent_failure()) is None:
             return []
-        return [self._failure[1]]
+        return [
+            f"this node needs a copy of the catalog, and got none from {failure.source.partition('@')[0]} ({failure.why}): "
+            'if room is lacking, see docs/operations.md, "Disks"'
+        ]
+
+    def _recent_failure(self) -> _Failure | None:
+        failure = self._failure
+        return failure if failure and self._loop.time() - failure.at <= _TOLD_S else None
 
     def need(self, leader: NodeId, index: int) -> None:
         """Called by Raft: ``leader`` no longer has what this node lacks.
@@ -156,6 +176,7 @@ class SnapshotFetch:
     async def _run(self, leader: NodeId, source: NodeId) -> None:
         self._fetches += 1
         self._running, self._bytes = (leader, source), (0, 0)
+        self._failure = self._recent_failure()
         # One has the entries at the boundary of the copy, the other those behind it.
         holders = sorted({source, leader})
         holding = self._loop.create_task(self._hold_log(holders, self._fetches))
@@ -196,11 +217,7 @@ class SnapshotFetch:
         self._job_id = None
         if not is_done:
             log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
-            self._failure = (
-                self._loop.time(),
-                f"this node needs a copy of the catalog, and got none from {peer.partition('@')[0]} ({values.get('error')}): "
-                'if room is lacking, see docs/operations.md, "Disks"',
-            )
+            self._failure = _Failure(self._loop.time(), leader, peer, str(values.get("error")))
             return False
         self._failure = None
         path = values["path"]

@@ -209,6 +209,10 @@ def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict
     run.cluster.heal()
 
     run.until(lambda: any("no room for a copy" in text for text in warnings(run.machine)))
+    leader = run.cluster.leader()
+    assert leader is not None
+    run.until(lambda: any("no room for a copy" in one.what for one in diagnose(status(leader))))
+    assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
 
     free_bytes.clear()
     run.check_everywhere()

@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from sos.blob.fetch import BlobReader
 from sos.cli.doctor import Severity, diagnose
 from sos.errors import Unavailable
+from sos.limits import MIB
 from sos.service.puller import Puller
 from tests.crash.calls import Run
 from tests.sim.nodes.machine import Machine
@@ -30,15 +32,15 @@ def test_two_followers_that_do_not_reach_each_other_are_at_risk(run: Run) -> Non
     run.until(lambda: not diagnose(status(leader)))
 
 
-def test_a_member_that_comes_back_is_not_called_cut_off(run: Run) -> None:
-    """The leader has it again before the last word of the third one says so."""
-    cluster, (leader, away, _) = run.cluster, run.roles()
-    cluster.retire(away)
-    cluster.world.run_for(12.0)
-    cluster.machines[away.name] = away
+def test_a_short_cut_is_no_warning(run: Run) -> None:
+    """A member that comes back is with the leader before it is with the others."""
+    cluster, (leader, away, third) = run.cluster, run.roles()
+    cluster.streams.cut |= {(away.name, third.name), (third.name, away.name)}
+    away.kill()
 
-    assert not cluster.world.wait_for(lambda: bool(warnings(leader)), 5.0, step_s=0.05)
-    assert cluster.is_whole()
+    assert not cluster.world.wait_for(lambda: bool(warnings(leader)), 6.0, step_s=0.05)
+    cluster.heal()
+    assert not cluster.world.wait_for(lambda: bool(warnings(leader)), 6.0, step_s=0.05)
 
 
 def test_a_leader_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
@@ -59,7 +61,7 @@ def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:
     """A member that comes back in a moment, and the other follower."""
     run.asked, away, other = run.roles()
     run.cluster.retire(away)
-    run.put("missed", 20_000)
+    run.put("missed", 2 * MIB)
     run.cluster.machines[away.name] = away
     return away, other
 
@@ -80,18 +82,26 @@ def test_a_resync_that_hangs_is_warned_of(run: Run, monkeypatch: pytest.MonkeyPa
     run.until(lambda: run.cluster.is_whole() and not warnings(other))
 
 
-def test_a_resync_that_fails_again_and_again_says_why(
-    run: Run, monkeypatch: pytest.MonkeyPatch
+async def _refuse_all(*_: Any) -> AsyncGenerator[None, None]:
+    raise Unavailable("no thread is to be had")
+    yield
+
+
+async def _refuse_one(*_: Any, **__: Any) -> None:
+    raise Unavailable("no thread is to be had")
+
+
+@pytest.mark.parametrize(
+    ("puller", "refuse"), [(Puller, _refuse_all), (BlobReader, _refuse_one)], ids=["job", "blob"]
+)
+def test_a_resync_that_fails_again_and_again_is_warned_of(
+    run: Run, monkeypatch: pytest.MonkeyPatch, puller: type, refuse: object
 ) -> None:
-    """Only the log of the leader knew."""
+    """Only the logs knew."""
     away, other = _miss_a_blob(run)
 
-    async def refuse(*_: Any) -> AsyncGenerator[None, None]:
-        raise Unavailable("no thread is to be had")
-        yield
-
     with monkeypatch.context() as patch:
-        patch.setattr(Puller, "pull", refuse)
+        patch.setattr(puller, "pull", refuse)
         run.until(lambda: bool(warnings(other)))
         (text,) = warnings(other)
 

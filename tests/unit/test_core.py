@@ -532,6 +532,30 @@ def test_signs_of_life_are_no_progress_and_no_reason_to_warn() -> None:
     assert len(care.warnings()) == 1
 
 
+def test_failed_resyncs_are_told_after_half_a_minute_and_until_one_goes_on() -> None:
+    """Attempts follow each other quickly while members come and go; the one that succeeds may take an hour."""
+    clock, jobs = ManualClock(), Jobs()
+    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+
+    def fail(times: int, pause_s: float) -> None:
+        for _ in range(times):
+            care.update([_member()], commit_index=1)
+            jobs.ended[-1](False, {"error": "no answer"})
+            care.compare_again({N2})
+            clock.advance(pause_s)
+
+    fail(10, 1.0)
+    assert not care.warnings()
+    fail(2, 15.0)
+    (text,) = care.warnings()
+    assert "12 times in a row (no answer)" in text
+
+    care.update([_member()], commit_index=1)
+    clock.advance(40)
+    care.progress(len(jobs.started), {})
+    assert not care.warnings()
+
+
 def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() -> None:
     """Design 10: the full comparison is the truth; the owed list only saves time."""
     clock, jobs = ManualClock(), Jobs()
