@@ -11,6 +11,7 @@ import gc
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import AsyncExitStack
@@ -278,13 +279,12 @@ def _run_beside(work: Callable[[], Awaitable[object]], stack: AsyncExitStack) ->
 
     async def keep_at_it() -> None:
         while True:
-            try:
-                await work()
-            except Exception:  # noqa: BLE001 - a worker loop; mostly memory was short
-                log.error("gateway.task.failed", exc_info=True)
-                await asyncio.sleep(_AGAIN_S)
-            else:
+            # A task of its own, so that what it raises while it is cancelled begins nothing again.
+            (outcome,) = await asyncio.gather(work(), return_exceptions=True)
+            if not isinstance(outcome, Exception):
                 return
+            log.error("gateway.task.failed", traceback="".join(traceback.format_exception(outcome)))
+            await asyncio.sleep(_AGAIN_S)
 
     stack.callback(asyncio.get_running_loop().create_task(keep_at_it()).cancel)
 

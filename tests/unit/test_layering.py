@@ -443,7 +443,6 @@ def test_broad_excepts_stand_where_they_may() -> None:
     """
     allowed = {"sos.s3.app", "sos.blob.peer", "sos.link.client", "sos.admin.http", "sos.raft.node"}
     allowed |= {"sos.service.upkeep", "sos.service.rotten", "sos.service.scrub", "sos.cli.prove"}
-    allowed |= {"sos.gateway"}
     wrong = [
         module.name
         for module in MODULES.values()
