@@ -59,7 +59,7 @@ def _create_venv() -> None:
     if made.returncode == 0:
         return
     shutil.rmtree(VENV, ignore_errors=True)
-    if os.geteuid() == 0 and shutil.which("apt-get"):
+    if is_root_on_debian():
         # Debian splits venv out of python3: bring the missing half
         say("python3-venv is missing: installing it")
         install_debian_packages(["python3-venv"])
@@ -70,6 +70,11 @@ def _create_venv() -> None:
         "python cannot make a virtual environment; install the package python3-venv and run this again\n"
         + (made.stderr or made.stdout).strip()
     )
+
+
+def is_root_on_debian() -> bool:
+    """Whether system packages can be had."""
+    return os.geteuid() == 0 and shutil.which("apt-get") is not None
 
 
 def install_debian_packages(packages: list[str]) -> bool:

@@ -27,6 +27,7 @@ from _environment import (
     PYTHON,
     ROOT,
     install_debian_packages,
+    is_root_on_debian,
     run_inside,
     say,
     unpack_debian_program,
@@ -213,15 +214,11 @@ def run(parts: list[Part]) -> dict[str, tuple[bool, float]]:
     return results
 
 
-def _is_root_on_debian() -> bool:
-    return os.geteuid() == 0 and shutil.which("apt-get") is not None
-
-
 def _bring_promtool() -> None:
     """It tests the alert rules and the dashboard's queries. Before Debian 13 it came with the server."""
     if shutil.which("promtool") or PYTHON.with_name("promtool").exists():
         return
-    if _is_root_on_debian():
+    if is_root_on_debian():
         say("unpacking promtool into the environment")
         if any(
             unpack_debian_program("promtool", package=one) for one in ("prometheus", "promtool")
@@ -236,7 +233,7 @@ def _bring_tools() -> None:
     if not lacking:
         return
     names = ", ".join(sorted(lacking))
-    if _is_root_on_debian():
+    if is_root_on_debian():
         say(f"installing what tests break things with: {names}")
         if install_debian_packages(sorted(lacking)):
             return

@@ -29,7 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from _environment import ROOT, install_debian_packages, run_inside, say
+from _environment import ROOT, install_debian_packages, is_root_on_debian, run_inside, say
 
 HERE = ROOT / "tests" / "compat" / "clients"
 SCENARIOS = HERE / "scenarios"
@@ -164,7 +164,7 @@ def shell_script(script: str, *tools: str, group: str = "") -> Callable[[], list
         if group:
             path = f"{_python(group).parent}:{path}"
         missing = [tool for tool in tools if shutil.which(tool, path=path) is None]
-        if missing and os.geteuid() == 0 and shutil.which("apt-get"):
+        if missing and is_root_on_debian():
             say(f"installing {', '.join(missing)}")
             install_debian_packages(missing)
         for tool in tools:
