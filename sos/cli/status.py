@@ -128,9 +128,8 @@ def copy_of(row: dict[str, Any]) -> str:
     """How far the member's copy of the catalog is; empty if it gets none."""
     if not (told := row.get("catalog_copy")):
         return ""
-    copy = CatalogCopy(
-        *(told[name] for name in CatalogCopy._fields)
-    )  # a later release may tell more
+    # A later release may tell more.
+    copy = CatalogCopy(*(told[name] for name in CatalogCopy._fields))
     return str(copy) if copy.eta_s is None else f"{copy}, about {copy.eta_s:.0f} s left"
 
 

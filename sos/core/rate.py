@@ -1,4 +1,4 @@
-"""How fast a long copy goes, and how long it still takes. Pure."""
+"""How fast a long copy goes. Pure."""
 
 from __future__ import annotations
 

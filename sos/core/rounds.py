@@ -150,8 +150,8 @@ class Rounds:
             node.peers.take_unreached(node.node, unreached)
         elif (leader := node.raft.leader) is not None:
             node.raft.send_app(leader, messages.encode_unreached(unreached))
-        if (fetch := node.snapshots.progress()) is not None:
-            node.raft.send_app(fetch[0], messages.encode_catalog_copy(fetch[1]))
+            if (copy := node.snapshots.progress()) is not None:
+                node.raft.send_app(leader, messages.encode_catalog_copy(copy))
 
     def _is_held_up_by_full_disks(self) -> bool:
         """Whether the members within reach are a majority, and those of them that take entries are none."""

@@ -75,10 +75,9 @@ def _entry(row: list[Any]) -> tuple[bytes, int, int]:
 
 
 class _Failure(NamedTuple):
-    """Of a fetch that ``leader`` asked for."""
+    """Of a fetch."""
 
     at: float
-    leader: NodeId
     source: NodeId
     why: str
 
@@ -118,17 +117,17 @@ class SnapshotFetch:
     def is_running(self) -> bool:
         return self._task is not None
 
-    def progress(self) -> tuple[NodeId, CatalogCopy] | None:
-        """The leader that asked for a copy, and how far that is; also between two attempts."""
+    def progress(self) -> CatalogCopy | None:
+        """How far the copy is that this node needs; also between two attempts."""
         if self._running is not None:
-            leader, source = self._running
+            _, source = self._running
             counts = (*self._bytes, round(self._rate.bytes_s(self._loop.time())))
         elif (failure := self._recent_failure()) is not None:
-            leader, source, counts = failure.leader, failure.source, (0, 0, 0)
+            source, counts = failure.source, (0, 0, 0)
         else:
             return None
         why = "" if self._failure is None else self._failure.why
-        return leader, CatalogCopy(source.partition("@")[0], *counts, why)
+        return CatalogCopy(source.partition("@")[0], *counts, why)
 
     def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
         """A running job said how far it is."""
@@ -217,7 +216,7 @@ class SnapshotFetch:
         self._job_id = None
         if not is_done:
             log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
-            self._failure = _Failure(self._loop.time(), leader, peer, str(values.get("error")))
+            self._failure = _Failure(self._loop.time(), peer, str(values.get("error")))
             return False
         self._failure = None
         path = values["path"]
