@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 from sos.catalog.model import NodeId
 from sos.catalog_copy import CatalogCopy
@@ -25,6 +25,8 @@ REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
 # Nor does an older report say that its sender keeps up: two may get lost.
 _UP_TO_DATE_S: Final = 1.5
+
+_Word = TypeVar("_Word")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,21 +59,43 @@ class Backlog:
         return since is not None and self._clock.monotonic() - since > REPORT_S
 
 
+class _Newest(Generic[_Word]):
+    """The last word of each peer on one matter; it counts for ``fresh_s``."""
+
+    def __init__(self, clock: Clock, fresh_s: float = _FRESH_S) -> None:
+        self._clock = clock
+        self._fresh_s = fresh_s
+        self._words: dict[NodeId, tuple[float, _Word]] = {}
+
+    def take(self, peer: NodeId, word: _Word) -> None:
+        self._words[peer] = (self._clock.monotonic(), word)
+
+    def forget(self, peer: NodeId) -> None:
+        self._words.pop(peer, None)
+
+    def of(self, peer: NodeId) -> _Word | None:
+        at, word = self._words.get(peer, (0.0, None))
+        return word if self._clock.monotonic() - at <= self._fresh_s else None
+
+    def of_all(self) -> dict[NodeId, _Word]:
+        return {peer: word for peer in self._words if (word := self.of(peer)) is not None}
+
+
 class Peers:
     """The newest report of each peer, and the newest table of the leader."""
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
         self._heard: dict[NodeId, _Heard] = {}
-        self._disks: dict[NodeId, tuple[float, DiskReport]] = {}
+        self._disks: _Newest[DiskReport] = _Newest(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
-        self._unreached: dict[NodeId, tuple[float, Unreached]] = {}
-        self._copies: dict[NodeId, tuple[float, CatalogCopy]] = {}
+        self._unreached: _Newest[Unreached] = _Newest(clock)
+        self._copies: _Newest[CatalogCopy] = _Newest(clock, _UP_TO_DATE_S)
         self._table: tuple[float, NodeId, dict[str, Any]] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
         self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
-        self._log_ends: dict[NodeId, tuple[float, LogEnd]] = {}
+        self._log_ends: _Newest[LogEnd] = _Newest(clock)
         self._whole: set[NodeId] = set()  # connected, and has all that
 
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
@@ -88,18 +112,17 @@ class Peers:
         self._levels[peer] = report.level
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
-        self._log_ends[peer] = (self._clock.monotonic(), end)
+        self._log_ends.take(peer, end)
 
     def have_applied_more(self, members: Collection[str], *, index: int, term: int) -> bool:
         """Whether one of ``members`` said a moment ago that it applied entries which a log with this end lacks.
 
         Terms first (Raft dissertation 3.6.1): a deposed leader's log may be longer, and lack them all the same.
         """
-        now = self._clock.monotonic()
         return any(
             (term, index) < (end.applied_term, end.applied_index)
-            for peer, (at, end) in self._log_ends.items()
-            if peer in members and now - at <= _FRESH_S
+            for peer, end in self._log_ends.of_all().items()
+            if peer in members
         )
 
     def has_held(self, peer: NodeId, index: int) -> None:
@@ -135,34 +158,31 @@ class Peers:
         """``peer`` is not connected any more."""
         self._whole.discard(peer)
         self._heard.pop(peer, None)
-        self._disks.pop(peer, None)
+        self._disks.forget(peer)
         self._clocks.pop(peer, None)
-        self._unreached.pop(peer, None)
-        self._copies.pop(peer, None)
+        self._unreached.forget(peer)
+        self._copies.forget(peer)
 
     def take_disk(self, peer: NodeId, disk: DiskReport) -> None:
-        self._disks[peer] = (self._clock.monotonic(), disk)
+        self._disks.take(peer, disk)
 
     def disk(self, peer: NodeId) -> DiskReport | None:
         """What the peer last said of its disk, if that is fresh."""
-        at, disk = self._disks.get(peer, (0.0, None))
-        return disk if self._clock.monotonic() - at <= _FRESH_S else None
+        return self._disks.of(peer)
 
     def take_unreached(self, peer: NodeId, unreached: Unreached) -> None:
-        self._unreached[peer] = (self._clock.monotonic(), unreached)
+        self._unreached.take(peer, unreached)
 
     def unreached(self) -> dict[NodeId, Unreached]:
         """What each peer last said of that, if it is fresh."""
-        now = self._clock.monotonic()
-        return {peer: told for peer, (at, told) in self._unreached.items() if now - at <= _FRESH_S}
+        return self._unreached.of_all()
 
     def take_catalog_copy(self, peer: NodeId, copy: CatalogCopy) -> None:
-        self._copies[peer] = (self._clock.monotonic(), copy)
+        self._copies.take(peer, copy)
 
     def catalog_copy(self, peer: NodeId) -> CatalogCopy | None:
         """The copy that the peer fetches; it says nothing more of one that has ended."""
-        at, copy = self._copies.get(peer, (0.0, None))
-        return copy if self._clock.monotonic() - at <= _UP_TO_DATE_S else None
+        return self._copies.of(peer)
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
         self._clocks[peer] = (self._clock.monotonic(), wall_ms)

@@ -10,7 +10,7 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore, check_snapshot, snapshot_members
@@ -216,9 +216,7 @@ class SnapshotFetch:
         self._job_id = None
         if not is_done:
             log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
-            self._failure = _Failure(self._loop.time(), peer, str(values.get("error")))
-            return False
-        self._failure = None
+            return self._fail(peer, str(values.get("error")))
         path = values["path"]
         try:
             return await self._install(peer, path)
@@ -232,14 +230,15 @@ class SnapshotFetch:
             copied = await asyncio.to_thread(snapshot_members, path)
         except Corruption as error:
             log.error("core.snapshot.damaged", peer=peer, why=str(error))
-            return False
+            return self._fail(peer, str(error))
         except Shortage as error:
             log.warning("core.snapshot.failed", peer=peer, why=str(error))
-            return False
+            return self._fail(peer, str(error))
         point = await self._ask_point(peer, copy.index)
         if point is None or (point.index, point.term) != (copy.index, copy.term):
             log.warning("core.snapshot.detached", peer=peer, index=copy.index)
-            return False
+            return self._fail(peer, "its source did not give the log entries at which it stands")
+        self._failure = None
         decision = self._raft.install(
             point,
             to_raft_list(copied.members, epoch=copied.epoch),
@@ -249,6 +248,10 @@ class SnapshotFetch:
         if decision is InstallDecision.INSTALL:
             self.installed()
         return decision is not InstallDecision.IGNORE
+
+    def _fail(self, source: NodeId, why: str) -> Literal[False]:
+        self._failure = _Failure(self._loop.time(), source, why)
+        return False
 
     async def _ask_point(self, peer: NodeId, index: int) -> SnapshotPoint | None:
         self._point = self._loop.create_future()

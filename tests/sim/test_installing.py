@@ -17,7 +17,7 @@ from sos.catalog.answers import Rejection
 from sos.catalog.environment import generation_directory
 from sos.catalog.model import NodeId
 from sos.cli.doctor import diagnose
-from sos.errors import Unavailable
+from sos.errors import Corruption, Unavailable
 from sos.gateway import UseCases
 from sos.limits import KIB, MIB
 from sos.service.snapshots import SnapshotServer
@@ -215,6 +215,40 @@ def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict
     assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
 
     free_bytes.clear()
+    run.check_everywhere()
+    assert not warnings(run.machine)
+
+
+def _rotten_copy(_: str) -> None:
+    raise Corruption("a page is of another time")
+
+
+async def _no_point(*_: Any) -> None:
+    return None
+
+
+@pytest.mark.parametrize(
+    ("name", "broken", "told"),
+    [
+        ("check_snapshot", _rotten_copy, "a page is of another time"),
+        ("SnapshotFetch._ask_point", _no_point, "did not give the log entries"),
+    ],
+    ids=["damaged", "detached"],
+)
+def test_a_copy_that_comes_and_is_of_no_use_is_told(
+    run: Run, monkeypatch: pytest.MonkeyPatch, name: str, broken: object, told: str
+) -> None:
+    """It came again and again, and the doctor said "wait"."""
+    _leave_behind(run)
+    leader = run.cluster.leader()
+    assert leader is not None
+
+    with monkeypatch.context() as patch:
+        patch.setattr(f"sos.core.snapshots.{name}", broken)
+        run.cluster.heal()
+        run.until(lambda: any(told in one.what for one in diagnose(status(leader))))
+        assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
+
     run.check_everywhere()
     assert not warnings(run.machine)
 
