@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from sos.limits import MIB
+
+# In the error of a node that has too little for the copy; its source says "its disk".
+OWN_DISK_WORDS: Final = "this node's disk"
 
 
 class CatalogCopy(NamedTuple):
@@ -24,6 +27,11 @@ class CatalogCopy(NamedTuple):
         """Until the last byte is here, at the recent rate; None if that is not known, or over."""
         left = self.bytes_total - self.bytes_done
         return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
+
+    @property
+    def lacks_room(self) -> bool:
+        """Whether the disk of who gets it was too small at the last attempt, and this one has brought nothing yet."""
+        return OWN_DISK_WORDS in self.last_error and not self.bytes_done
 
     def __str__(self) -> str:
         failed = f" (an attempt has failed: {self.last_error})" if self.last_error else ""

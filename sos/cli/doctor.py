@@ -108,7 +108,9 @@ def diagnose(status: dict[str, Any]) -> list[Finding]:
         do = _TWO_CLUSTERS if status["ready"] else ends
         return [Finding(severity=Severity.BROKEN, what=removed[0], do=do)]
     found = [*_cluster(status), *_members(status), *_copies(status), *_versions(status)]
-    found = [*(found or _unknown_yet(status)), *_settings(status)]
+    found += _settings(status)
+    if all(finding.severity is Severity.NOTE for finding in found):
+        found += _unknown_yet(status)
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))
 
@@ -435,7 +437,18 @@ def _copies(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _unknown_yet(status: dict[str, Any]) -> Iterator[Finding]:
-    """Members that owe only what nobody has are in sync, also before the leader has counted that."""
+    """Members are in sync before they have tried each other's ports, and before the leader has counted what nobody has."""
+    ways = [
+        f"{row['name']} reaches {', '.join(row['untried'])}"
+        for row in status["members"]
+        if row.get("untried")
+    ]
+    if ways:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            what=f"it is not known yet whether {'; '.join(ways)}",
+            do="ask again in a few seconds",
+        )
     owed = [row["blobs_owed"] for row in status["members"]]
     if status.get("unreachable_blobs") is None and all(owed):
         yield Finding(

@@ -24,6 +24,7 @@ class _Heard(Enum):
     """What is at a member's address."""
 
     NOBODY = auto()
+    NO_SIGN = auto()  # not even a refusal
     SILENCE = auto()
     ANSWER = auto()
 
@@ -119,6 +120,11 @@ def _refuse_living(survey: Survey, plan: Plan) -> None:
             "others; if it runs on an empty or damaged directory (`sos status` there), stop it, then repeat this; `--force` if that is "
             "no node of SOS"
         )
+    if unsure := [who for who, what in heard.items() if what.result() is _Heard.NO_SIGN]:
+        click.echo(
+            f"no sign from {', '.join(unsure)}: that is a machine that is off, but also one behind a firewall, or a process that has "
+            "been paused for long. Be sure that it does not go on with its data"
+        )
 
 
 def _knock(address: str) -> _Heard:
@@ -126,6 +132,8 @@ def _knock(address: str) -> _Heard:
     place = parse_address(address)
     try:
         connection = socket.create_connection((place.host, place.port), timeout=PEER_CONNECT_S_MAX)
+    except TimeoutError:
+        return _Heard.NO_SIGN
     except OSError:
         return _Heard.NOBODY
     with connection, suppress(OSError):  # a reset is an answer, too

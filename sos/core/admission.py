@@ -265,9 +265,12 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
+        copy, is_full = situation.catalog_copies.get(node), node in situation.disk_full
         entries = f"{max(match, 0)} of {situation.commit_index} log entries"
+        but = f", but the disk of {name} is full" if is_full else ""
         return Wait(
-            reason=f"{name} gets the catalog before it votes: {situation.catalog_copies.get(node, entries)}",
+            reason=f"{name} gets the catalog before it votes: {copy or entries}{but}",
+            needs_person=is_full or (copy is not None and copy.lacks_room),
             is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
         )
     proposed = members.with_member(

@@ -140,6 +140,8 @@ class _Care:
             return False
         if self.job_id is None:
             return now - self.ended <= 2 * _RETRY_S_MAX
+        if self.progress.get("failed") and not self.progress.get("blobs_done"):
+            return True  # however long this pass takes
         return not self._has_copied() and self.heard_at - self.started < _FAILING_S
 
     def retry_soon(self, now: float) -> None:

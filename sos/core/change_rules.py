@@ -117,6 +117,8 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     owed = situation.blobs_owed.get(node)
     but = _but(MemberList(members=(member,)), situation)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
+    if node in situation.disk_full or (owed and node in situation.disk_low):
+        return _stuck(text)
     if owed is None:
         text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return _working(text, eta_s=situation.eta_s.get(node))

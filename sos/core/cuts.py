@@ -22,10 +22,13 @@ class Unreached:
     """What one member does not reach: members without a connection, and blob ports of those that run, with why.
 
     Those by address: a member that is behind may ask one that is out of date.
+
+    ``tried``: members whose blob port has answered since they were last connected; None from an older release.
     """
 
     cores: tuple[NodeId, ...]
     blob_ports: Mapping[str, str]
+    tried: tuple[NodeId, ...] | None = None
 
 
 class Cuts:
@@ -35,15 +38,22 @@ class Cuts:
         self._clock = clock
         self._apart_since: dict[tuple[str, str], float] = {}  # by names
         self.warnings: list[str] = []
+        # For each member, the names of the others of whom it is not known yet that it reaches them.
+        self.untried: dict[str, list[str]] = {}
 
     def reset(self) -> None:
         """This node leads no longer, or only now."""
-        self._apart_since, self.warnings = {}, []
+        self._apart_since, self.warnings, self.untried = {}, [], {}
 
     def update(self, running: Sequence[Member], told: Mapping[NodeId, Unreached]) -> None:
         """``running``: members that the leader hears, itself too. ``told``: their fresh words; older releases have none."""
         now = self._clock.monotonic()
         words = [(one, told[NodeId(one.node)]) for one in running if one.node in told]
+        self.untried = {
+            one.node: [m.name for m in running if m.node != one.node and m.node not in its.tried]
+            for one, its in words
+            if its.tried is not None
+        }
         apart = {
             (min(one.name, other.name), max(one.name, other.name))
             for one, unreached in words

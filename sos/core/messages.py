@@ -149,16 +149,22 @@ def check_log_end(fields: Sequence[Any]) -> LogEnd:
 
 def encode_unreached(unreached: Unreached) -> bytes:
     """To the leader, twice a second."""
-    return pack([int(AppKind.UNREACHED), list(unreached.cores), dict(unreached.blob_ports)])
+    ports = dict(unreached.blob_ports)
+    return pack([int(AppKind.UNREACHED), unreached.cores, ports, unreached.tried])
 
 
 def check_unreached(fields: Sequence[Any]) -> Unreached:
     """Raises: AppRefused."""
     cores, ports = known_fields(fields, (list, dict), "a word on who is not reached")
-    if not all(type(text) is str for text in (*cores, *ports, *ports.values())):
+    tried = fields[2] if len(fields) > 2 else None
+    if tried is not None and type(tried) is not list:
+        raise AppRefused("those who were tried are a list")
+    if not all(type(text) is str for text in (*cores, *ports, *ports.values(), *(tried or ()))):
         raise AppRefused("node ids, addresses and reasons are texts")
     whys = {address: why[:_WHY_CHARS_MAX] for address, why in ports.items()}
-    return Unreached(cores=tuple(cores), blob_ports=whys)
+    return Unreached(
+        cores=tuple(cores), blob_ports=whys, tried=None if tried is None else tuple(tried)
+    )
 
 
 def encode_catalog_copy(copy: CatalogCopy) -> bytes:

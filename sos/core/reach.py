@@ -24,6 +24,7 @@ _FAILURES_MIN: Final = 4  # in a row: a gateway that starts again is no trouble
 class _Probe:
     trouble: str | None = ""  # None: it has answered
     is_running: bool = False
+    has_answered: bool = False  # ever
     failures: int = 0
     due_at: float = 0.0
 
@@ -45,11 +46,9 @@ class Reach:
                 self._ask("try_out", learner, probe)
 
     def watch(self, members: Iterable[Member]) -> None:
-        """Ask ``members``, which run, now and then; and forget all others."""
+        """Ask ``members``, which run, at once and then now and then; and forget all others."""
         now = self._clock.monotonic()
-        self._of_members = {
-            one: self._of_members.get(one) or _Probe(due_at=now + _AGAIN_S) for one in members
-        }
+        self._of_members = {one: self._of_members.get(one) or _Probe() for one in members}
         for member, probe in self._of_members.items():
             if now >= probe.due_at and not probe.is_running:
                 self._ask("ping", member, probe)
@@ -58,7 +57,7 @@ class Reach:
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             probe.is_running = False
             if is_done:
-                probe.trouble, probe.failures = None, 0
+                probe.trouble, probe.failures, probe.has_answered = None, 0, True
                 probe.due_at = self._clock.monotonic() + _AGAIN_S
             else:
                 probe.trouble = str(values["error"]).removeprefix("PeerUnreachable: ")
@@ -74,6 +73,11 @@ class Reach:
             for one, probe in self._probes.items()
             if probe.trouble is not None
         }
+
+    def tried(self) -> tuple[NodeId, ...]:
+        """Members that have answered at least once since this node hears them."""
+        probes = self._of_members.items()
+        return tuple(NodeId(one.node) for one, probe in probes if probe.has_answered)
 
     def closed(self) -> dict[str, str]:
         """The blob addresses of members that do not answer, and why."""

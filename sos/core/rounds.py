@@ -145,7 +145,11 @@ class Rounds:
             and told.is_fit
         ]
         node.reach.watch(fit if node.contacts.is_listed and node.has_gateway else ())
-        unreached = Unreached(cores=tuple(node.contacts.away_s()), blob_ports=node.reach.closed())
+        unreached = Unreached(
+            cores=tuple(node.contacts.away_s()),
+            blob_ports=node.reach.closed(),
+            tried=node.reach.tried(),
+        )
         if node.raft.is_leader:
             node.peers.take_unreached(node.node, unreached)
         elif (leader := node.raft.leader) is not None:

@@ -80,6 +80,7 @@ def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]
                 "address": listed.address,
                 "s3": listed.s3_address,
                 "reachable": view.is_connected,
+                "untried": member.cuts.untried.get(view.node),
                 "voter": view.is_listed,
                 "leaving": isinstance(listed, RaftMember) and listed.leaving,
                 "applied_index": None if report is None else report.applied_index,

@@ -92,6 +92,11 @@ class _Progress:
             self.blobs_missing += 1
             self.bytes_missing += size_bytes
 
+    def forget(self, size_bytes: int) -> None:
+        """A missing blob was deleted meanwhile. That is no progress: a member that stores nothing would seem to get on."""
+        self.blobs_missing -= 1
+        self.bytes_missing -= size_bytes
+
     def count(self, sizes: dict[BlobId, int], outcomes: list[Pulled], more_bytes: int) -> None:
         """Take outcomes off ``sizes``, which holds what was asked for and not answered yet.
 
@@ -207,6 +212,9 @@ class Resync:
         begun_bytes = 0
         async with aclosing(self._pulled(member, list(sizes))) as pages:
             async for page in pages:
+                for blob in self._access.peek(partial(_forgotten, page.pulled)):
+                    if blob in sizes:
+                        progress.forget(sizes.pop(blob))
                 progress.count(sizes, page.pulled, page.begun_bytes - begun_bytes)
                 begun_bytes = page.begun_bytes
         if sizes:
@@ -316,6 +324,10 @@ async def _batches(
                 batch, batch_bytes = {}, 0
     if batch:
         yield batch
+
+
+def _forgotten(outcomes: list[Pulled], view: View) -> list[BlobId]:
+    return [one.blob for one in outcomes if not view.has_blob_file(one.blob)]
 
 
 def _named_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:

@@ -20,6 +20,7 @@ from sos.blob.wire import Status
 from sos.catalog.environment import INCOMING, LmdbError
 from sos.catalog.model import NodeId
 from sos.catalog.scanning import scan_copy
+from sos.catalog_copy import OWN_DISK_WORDS
 from sos.checksum import crc64nvme
 from sos.disk import is_disk_fault, write_all
 from sos.disk_sizes import free_bytes
@@ -157,7 +158,7 @@ class SnapshotServer:
         part = path.with_name(path.name + _PART)
         try:
             _check_space(
-                self._directory, self._reader.live_bytes() + self._floor_bytes, whose="its"
+                self._directory, self._reader.live_bytes() + self._floor_bytes, disk="its disk"
             )
             await asyncio.to_thread(self._reader.copy_snapshot, part)
             hit("snapshot.before_rename")
@@ -301,14 +302,14 @@ def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalSt
         on_fatal(FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK))
 
 
-def _check_space(directory: Path, needed_bytes: int, *, whose: str = "this node's") -> None:
+def _check_space(directory: Path, needed_bytes: int, *, disk: str = OWN_DISK_WORDS) -> None:
     """Copies must not take the room of journal and catalog; new writes are refused long before.
 
     Not more than that: a member without a catalog heals nobody's disk, and waits for this one. Raises: Unavailable.
     """
     if (lacking := needed_bytes - free_bytes(directory)) > 0:
         raise _NoRoom(
-            f"{whose} disk has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
+            f"{disk} has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
         )
 
 

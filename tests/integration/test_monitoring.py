@@ -109,6 +109,12 @@ def test_the_dashboard_is_json_that_grafana_imports() -> None:
 def test_doctor_finds_nothing_and_then_the_node_that_is_gone(cluster: Cluster) -> None:
     """It says what is wrong and what to do, and its exit code tells a script."""
     leader = cluster.leader()
+    cluster.wait(
+        lambda: (
+            (status := leader.status()) and all(row["untried"] == [] for row in status["members"])
+        ),
+        "the members have tried each other's ports",
+    )
     healthy = _sos("doctor", "--admin", f"127.0.0.1:{leader.admin_port}")
     assert (healthy.returncode, healthy.stderr) == (0, "")
     assert "nothing is wrong" in healthy.stdout

@@ -239,7 +239,7 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
     cluster.retire(target)
     run.asked = leader
     run.put("missed", 16 * MIB)
-    cluster.streams.delay_s = (0.05, 0.05)
+    cluster.streams.delay_s = (0.1, 0.1)  # progress is told once a second
     cluster.machines[target.name] = target
     shown: list[tuple[int, int]] = []
 

@@ -9,6 +9,9 @@ from typing import Any
 import pytest
 
 from sos.blob.fetch import BlobReader
+from sos.blob.handshake import PeerAddress
+from sos.blob.peer_client import PeerClient
+from sos.blob.peer_errors import PeerUnreachable
 from sos.cli.doctor import Severity, diagnose
 from sos.errors import Unavailable
 from sos.limits import MIB
@@ -23,7 +26,7 @@ def test_two_followers_that_do_not_reach_each_other_are_at_risk(run: Run) -> Non
     cluster, (leader, one, two) = run.cluster, run.roles()
     cluster.streams.cut |= {(one.name, two.name), (two.name, one.name)}
 
-    run.until(lambda: bool(diagnose(status(leader))))
+    run.until(lambda: bool(warnings(leader)))
 
     (finding,) = diagnose(status(leader))
     assert finding.severity is Severity.AT_RISK
@@ -55,6 +58,44 @@ def test_a_leader_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
 
     cluster.streams.listeners[address] = listener
     run.until(lambda: not warnings(one))
+
+
+@pytest.mark.parametrize("way", ["from it", "to it"])
+def test_a_restart_shows_no_all_clear_before_the_blob_ports_are_tried(
+    run: Run, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    """A new firewall takes effect at a restart. For 11 s the doctor found nothing, and a script stopped the next node."""
+    cluster, (_, other, restarted) = run.cluster, run.roles()
+    caller, called = (restarted, other) if way == "from it" else (other, restarted)
+    connect = PeerClient._connect
+
+    async def filtered(client: PeerClient, peer: PeerAddress) -> Any:
+        ends = [node.partition("@")[0] for node in (client._identity.node, peer.node)]
+        if ends == [caller.name, called.name]:
+            raise PeerUnreachable("no answer")
+        return await connect(client, peer)
+
+    def is_warned() -> bool:
+        if restarted.member is None:
+            return False
+        assert diagnose(status(restarted))
+        return any(f"blob port of {called.name}" in text for text in warnings(restarted))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(PeerClient, "_connect", filtered)
+        restarted.kill()
+        assert cluster.world.wait_for(is_warned, 20.0, step_s=0.05)
+
+    run.until(lambda: not diagnose(status(restarted)))
+
+
+def test_after_a_restart_the_all_clear_comes_soon_and_stays(run: Run) -> None:
+    world, (_, _, restarted) = run.cluster.world, run.roles()
+    restarted.kill()
+    run.until(lambda: restarted.member is not None and run.cluster.is_whole())
+
+    assert world.wait_for(lambda: not diagnose(status(restarted)), 2.5, step_s=0.05)
+    assert not world.wait_for(lambda: bool(diagnose(status(restarted))), 11.0, step_s=0.25)
 
 
 def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:

@@ -44,8 +44,20 @@ def test_a_member_that_is_away_is_no_cut() -> None:
     assert not cuts.warnings
 
 
-@pytest.mark.parametrize("fields", [[[]], [[1], {}], [[[]], {}], [[], {"a": 1}], [{}, []]])
+@pytest.mark.parametrize(
+    "fields", [[[]], [[1], {}], [[[]], {}], [[], {"a": 1}], [{}, []], [[], {}, 1], [[], {}, [1]]]
+)
 def test_a_word_of_another_shape_is_refused(fields: list[object]) -> None:
     """The peer has the cluster key, but may be broken."""
     with pytest.raises(messages.AppRefused):
         messages.check_unreached(fields)
+
+
+def test_a_member_of_an_older_release_is_not_waited_for() -> None:
+    """It tells nothing of whom it has tried, and the doctor would never be content."""
+    cuts = Cuts(ManualClock())
+    older, newer = messages.check_unreached([[], {}]), messages.check_unreached([[], {}, [N2]])
+
+    cuts.update(_MEMBERS, {N2: older, N3: newer})
+
+    assert cuts.untried == {N3: ["n1"]}

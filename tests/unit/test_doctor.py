@@ -262,6 +262,15 @@ def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
     assert counted.what.startswith("3 blobs have no good copy")
 
 
+def test_a_note_hides_nothing_that_is_not_known_yet() -> None:
+    """Throughout a rolling upgrade there is one."""
+    rows = [_row("n1", blobs_owed=3), _row("n2", blobs_owed=3, version="0.2.0")]
+    rows.append(_row("n3", blobs_owed=3, untried=["n1"]))
+    *unknown, note = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
+    assert [one.severity for one in unknown] == [Severity.AT_RISK] * 2
+    assert note.severity is Severity.NOTE
+
+
 def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
     rows = [_row("n1"), _row("n2"), _row("n3", reachable=False)]
     found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1, blobs_at_risk=1))

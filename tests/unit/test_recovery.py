@@ -60,6 +60,23 @@ def test_a_member_that_stands_still_is_not_said_to_answer(monkeypatch: pytest.Mo
             recover._refuse_living(survey, plan(survey, ["a"]))
 
 
+def test_a_member_that_not_even_refuses_is_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The queue of a process that is paused for hours is full, and then it looks like a machine that is off."""
+    monkeypatch.setattr(recover, "PEER_CONNECT_S_MAX", 0.05)
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as still,
+        socket.create_connection(still.getsockname()),
+    ):
+        paused = replace(B, address=f"127.0.0.1:{still.getsockname()[1]}")
+        survey = _survey(MemberList(members=(A, paused)))
+
+        recover._refuse_living(survey, plan(survey, ["a"]))
+
+    assert f"no sign from b at {paused.address}" in capsys.readouterr().out
+
+
 def test_whoever_is_given_another_list_is_in_another_epoch() -> None:
     """P10: two sets of survivors with a node in common never talk to each other."""
     epochs = {next_epoch(0, [A.node, other.node]) for other in (B, C, D, E)}

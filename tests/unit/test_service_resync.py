@@ -133,7 +133,7 @@ class FakeCatalog:
 
 
 class LateView:
-    """The leader's own view of the catalog, which is brought up to date by barriers alone."""
+    """The leader's own view of the catalog, which is brought up to date by barriers, and by a test that says so."""
 
     def __init__(self, catalog: FakeCatalog) -> None:
         self._catalog = catalog
@@ -143,8 +143,11 @@ class LateView:
         return query(self._shown)
 
     async def read(self, query: Callable[[Any], Any]) -> Any:
-        self._shown = deepcopy(self._catalog)
+        self.apply()
         return query(self._shown)
+
+    def apply(self) -> None:
+        self._shown = deepcopy(self._catalog)
 
 
 @dataclass
@@ -566,12 +569,16 @@ def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
     def forget(name: BlobId) -> None:
         bed.catalog.rows.pop(blob(2), None)  # while 1 is on its way
         bed.catalog.owes.pop(blob(2), None)
+        bed.leaders_view.apply()
 
     bed.disk.on_pull = forget
 
     values = bed.run()
 
     assert values["failed"] == 0
+    # Nor is it progress: a resync that copied nothing passed for one that goes on, while clients deleted.
+    assert (values["bytes_done"], values["bytes_total"]) == (2 * SIZE, 2 * SIZE)
+    assert (values["blobs_done"], values["blobs_total"]) == (2, 2)
     assert bed.disk.here == {blob(1), blob(3)}
     assert all(blob(2) not in gained for gained, _ in bed.catalog.reports)
 
