@@ -30,8 +30,8 @@ class CatalogCopy(NamedTuple):
 
     @property
     def lacks_room(self) -> bool:
-        """Whether the disk of who gets it was too small at the last attempt, and this one has brought nothing yet."""
-        return OWN_DISK_WORDS in self.last_error and not self.bytes_done
+        """Whether the disk of who gets it was too small at the last look."""
+        return OWN_DISK_WORDS in self.last_error
 
     def __str__(self) -> str:
         failed = f" (an attempt has failed: {self.last_error})" if self.last_error else ""

@@ -82,6 +82,7 @@ class Situation:
     held_alone: Mapping[NodeId, int] = field(default_factory=dict)
     since_index: Mapping[NodeId, int] = field(default_factory=dict)  # of the first list with them
     eta_s: Mapping[NodeId, float] = field(default_factory=dict)  # of their resyncs that run
+    failing: Mapping[NodeId, str] = field(default_factory=dict)  # why theirs keep failing
     catalog_copies: Mapping[NodeId, CatalogCopy] = field(default_factory=dict)  # by who gets one
     removals: tuple[Removal, ...] = ()  # the newest last
     relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # members as they say

@@ -140,9 +140,8 @@ class _Care:
             return False
         if self.job_id is None:
             return now - self.ended <= 2 * _RETRY_S_MAX
-        if self.progress.get("failed") and not self.progress.get("blobs_done"):
-            return True  # however long this pass takes
-        return not self._has_copied() and self.heard_at - self.started < _FAILING_S
+        may_succeed = self.heard_at - self.started >= _FAILING_S and not self.progress.get("failed")
+        return not self._has_copied() and not may_succeed
 
     def retry_soon(self, now: float) -> None:
         """Something has changed: earlier failures say nothing of the next attempt."""
@@ -287,6 +286,11 @@ class CatchUp:
                     f"the resync of {name} has failed {care.failures} times in a row ({care.error}): look at the logs of {name} and of the leader"
                 )
         return told
+
+    def failing(self) -> dict[NodeId, str]:
+        """Members whose resyncs fail again and again, with the last reason."""
+        now = self._clock.monotonic()
+        return {node: care.error for node, care in self._care.items() if care.keeps_failing(now)}
 
     def is_compared(self, member: MemberView) -> bool:
         """Whether its owed list says all that is missing: never that of a learner, which has none."""

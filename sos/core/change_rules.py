@@ -119,6 +119,10 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
     if node in situation.disk_full or (owed and node in situation.disk_low):
         return _stuck(text)
+    if node in situation.failing:
+        return _stuck(
+            f"{name} is a member, but its resync keeps failing: {situation.failing[node]}"
+        )
     if owed is None:
         text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return _working(text, eta_s=situation.eta_s.get(node))
@@ -406,7 +410,12 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
         return added
     if added.answer.state is ChangeState.WORKING:
         is_gone = old is not None and (old.leaving or _is_gone(old, change.lost, situation))
-        return removal if is_gone and new is not None and removal.step is not None else added
+        if is_gone and new is not None and removal.step is not None:
+            return removal
+        if old and new and not is_gone and old.node not in situation.connected:
+            # Whatever keeps the new one: until the silent one is out, it counts for the size of quorums.
+            return replace(added, answer=replace(added.answer, needs_person=False))
+        return added
     if removal.answer.state is ChangeState.DONE:
         lost = "" if new is None else _lost(NodeId(new.node), situation)
         left = _count(len(situation.members.members))

@@ -156,6 +156,7 @@ class MemberDriver:
                 view.node: view.since_index for view in views if view.since_index is not None
             },
             eta_s={node: eta for node, eta in etas.items() if eta is not None},
+            failing=self._catch_up.failing(),
             catalog_copies={node: copy for node, copy in copies.items() if copy is not None},
             removals=removals,
             relocated=self._contacts.relocated.known(),

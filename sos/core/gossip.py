@@ -94,6 +94,7 @@ class Peers:
         self._table: tuple[float, NodeId, dict[str, Any]] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
+        self._levels_of_names: dict[str, int] = {}  # of whichever incarnation spoke last
         self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
         self._log_ends: _Newest[LogEnd] = _Newest(clock)
         self._whole: set[NodeId] = set()  # connected, and has all that
@@ -109,7 +110,7 @@ class Peers:
             commit_index=commit_index,
             keeps_up=report.applied_index >= due,
         )
-        self._levels[peer] = report.level
+        self._levels[peer] = self._levels_of_names[peer.partition("@")[0]] = report.level
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
         self._log_ends.take(peer, end)
@@ -149,6 +150,10 @@ class Peers:
         One that never spoke since this process began counts as ``active``, for what it had to apply was no more.
         """
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
+
+    def names_below(self, level: int) -> dict[str, int]:
+        """Those who last said that they apply less than ``level``, and what."""
+        return {name: told for name, told in self._levels_of_names.items() if told < level}
 
     def have_told_levels(self, nodes: Collection[NodeId]) -> bool:
         """Whether each of ``nodes`` ever said what it applies."""

@@ -574,9 +574,25 @@ class Member:
             self._is_clock_off = is_clock_off(own_ms, clocks_ms)
 
     def lowest_level(self) -> int:
-        """What every member applies; the leader proposes nothing above it."""
+        """What every member applies, also one that heals; the leader proposes nothing above it."""
         nodes = [NodeId(row.node) for row in self.raft.members.members]
-        return self.peers.lowest_level(nodes, active=self.applied_level())
+        active = self.applied_level()
+        lowest = self.peers.lowest_level(nodes, active=active)
+        older = self.peers.names_below(lowest)
+        return max(active, min([lowest, *(older[name] for name in older if self._heals(name))]))
+
+    def _heals(self, name: str) -> bool:
+        """Whether it is between the two entries that admit it again. One that is away, while `sos status` misses it."""
+        listed = self.raft.members.members
+        is_here = any(peer.partition("@")[0] == name for peer in self._transport.connected())
+        if any(row.name == name for row in listed) or (len(listed) % 2 and not is_here):
+            return False
+        with self.store.view() as view:
+            # The list in force may not be applied yet.
+            known = [(one.node, one.leaving) for one in view.removals()]
+            known += [(one.node, one.leaving) for one in view.members()]
+        marks = [leaving for node, leaving in known if node.partition("@")[0] == name]
+        return bool(marks) and not marks[-1]
 
     def may_hear_more_levels(self) -> bool:
         """Whether a member that is connected has not told its level since this process began: it will within half a second."""

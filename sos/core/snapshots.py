@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from sos.catalog.model import NodeId
 from sos.catalog.store import CatalogStore, check_snapshot, snapshot_members
-from sos.catalog_copy import CatalogCopy
+from sos.catalog_copy import OWN_DISK_WORDS, CatalogCopy
 from sos.core.log_holds import RENEW_S
 from sos.core.members import to_raft_list
 from sos.core.messages import encode_hold_log, encode_point_question
@@ -133,6 +133,8 @@ class SnapshotFetch:
         """A running job said how far it is."""
         if job_id != self._job_id:
             return
+        if self._failure is not None and OWN_DISK_WORDS in self._failure.why:
+            self._failure = None  # a job reports only once it has found room
         if not self._bytes[1]:  # the wait for the source says nothing of the link
             self._rate = RecentRate(self._loop.time())
         self._bytes = (values["bytes_done"], values["bytes_total"])

@@ -230,6 +230,7 @@ class SnapshotFetcher:
         at, size_bytes = self._too_large or (0.0, 0)
         is_known = asyncio.get_running_loop().time() - at < _SIZE_KEPT_S
         _check_space(self._directory, self._floor_bytes + (size_bytes if is_known else 0))
+        report({"bytes_done": 0, "bytes_total": 0})  # there is room, for all that is known
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

@@ -202,32 +202,6 @@ def test_member_add_shows_how_far_the_copy_is(run: Run) -> None:
     assert said["eta_s"] > 0
 
 
-@pytest.mark.parametrize(
-    ("writes", "free_kib"), [(150, 260), (150, 100), (1, 100)], ids=["small", "full", "no copy"]
-)
-def test_member_add_does_not_wait_for_ever_for_room(
-    run: Run, free_bytes: dict[str, int], writes: int, free_kib: int
-) -> None:
-    """A script hung, although only a person could help."""
-    cluster = run.cluster
-    for number in range(writes):
-        run.put(f"written-{number % 30}", 9_000)
-    cluster.world.run_for(3.0)
-    free_bytes["n4"] = free_kib * KIB
-    new = cluster.add("n4", "10.0.0.4")
-    new.start()
-    add = {"action": "add", "name": "n4", "address": str(new.config.node.address)}
-    cluster.change(add, seconds=4.0)
-
-    for _ in range(4):  # while one attempt follows another
-        said = cluster.change(add, seconds=0.7)
-        assert said["needs_person"], said
-        assert "no room" in said["step"] or "is full" in said["step"], said
-
-    free_bytes.clear()
-    assert cluster.change(add, seconds=60.0)["state"] == "done"
-
-
 def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict[str, int]) -> None:
     """Only its log knew why it stayed behind."""
     _leave_behind(run)

@@ -177,13 +177,9 @@ def _levels(run: Run) -> set[int]:
     return {member.applied_level() for member in members if member is not None}
 
 
-@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
-def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
-    node: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scenario 60; P3, P11: whether it leads, follows or is away. It is this build, and says that it is the first."""
-    run = Run(PATHS["put_elsewhere"])
-    old, report = run.cluster.machines[node], Rounds.report
+def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is this build, and says that it is the first."""
+    report = Rounds.report
 
     def report_as_old(rounds: Rounds) -> None:
         level = levels.FIRST if rounds._member is old.member else levels.LEVEL
@@ -191,6 +187,16 @@ def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
             report(rounds)
 
     monkeypatch.setattr(Rounds, "report", report_as_old)
+
+
+@pytest.mark.parametrize("node", ["n1", "n2", "n3"])
+def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
+    node: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 60; P3, P11: whether it leads, follows or is away."""
+    run = Run(PATHS["put_elsewhere"])
+    old = run.cluster.machines[node]
+    _report_as_old(old, monkeypatch)
     with listening(run.cluster), closing(run.cluster):
         run.begin()
         run.put("key", 20_000)
@@ -211,3 +217,29 @@ def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
         run.until(run.cluster.is_whole)
         assert min(_levels(run)) >= levels.SECOND
         run.check()
+
+
+@pytest.mark.parametrize("goes_down", [False, True])
+def test_an_old_member_that_heals_is_not_locked_out(
+    goes_down: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenarios 54, 60: between its two entries it stands in no list. The others raised the level then, and nobody could go back."""
+    run = Run(PATHS["put_elsewhere"])
+    cluster, old = run.cluster, run.cluster.machines["n2"]
+    _report_as_old(old, monkeypatch)
+    with listening(cluster), closing(cluster):
+        run.begin()
+        cluster.keep_up(lambda: 0.2)
+        old.wipe()
+        assert cluster.world.wait_for(lambda: len(cluster.listed()) == 2, 60.0, step_s=0.001)
+        if goes_down:
+            cluster.retire(old)
+
+        run.asked = cluster.leader()
+        for _ in range(4):
+            assert isinstance(run.ask(_keep_versions), NotYet)
+            cluster.world.run_for(0.5)
+
+        cluster.machines[old.name] = old
+        run.until(lambda: len(cluster.listed()) == 3 and cluster.is_whole())
+        assert _levels(run) == {levels.FIRST}

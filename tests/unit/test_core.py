@@ -558,7 +558,7 @@ def test_failed_resyncs_are_told_after_half_a_minute_and_until_one_goes_on() -> 
     # A long pass in which every blob fails: the warning came and went, and no alert for it ever fired.
     care.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 0, "failed": 9})
     assert care.warnings()
-    care.progress(len(jobs.started), {"blobs_done": 1, "bytes_done": 100, "failed": 9})
+    care.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 100, "failed": 9})
     assert not care.warnings()
 
 
