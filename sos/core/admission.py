@@ -99,9 +99,10 @@ class Situation:
 
     def stops_writes(self, members: MemberList) -> bool:
         """Whether new blobs find their write quorum under the list in force, and would not under ``members``."""
-        return self._takes_blobs(self.members) and not self._takes_blobs(members)
+        return self.takes_blobs(self.members) and not self.takes_blobs(members)
 
-    def _takes_blobs(self, members: MemberList) -> bool:
+    def takes_blobs(self, members: MemberList) -> bool:
+        """Whether a new blob finds its write quorum among ``members``."""
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
         return len(staying & able) >= members.blob_quorum

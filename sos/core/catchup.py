@@ -22,6 +22,7 @@ _IN_SYNC_OWED_S: Final = 5.0  # design, section 5
 _RETRY_S: Final = 1.0
 # Of blobs that nobody can give now: asked for again at once when members come or go.
 _RETRY_S_MAX: Final = 30.0
+_HURRIED_S: Final = 5.0  # while a command waits: it must not give up for a failure that is mended
 # Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
 _LOW_RETRY_S: Final = 120.0
 # Bad copies that made no good one may have met a read error, or too little room: again after 1, 4 and 16 minutes.
@@ -207,6 +208,11 @@ class CatchUp:
             care = self._care[node]
             care.compared_at, care.job_compares = None, False
             care.retry_soon(self._clock.monotonic())
+
+    def hurry(self) -> None:
+        """Somebody waits: what has failed is tried again soon."""
+        for care in self._care.values():
+            care.retry_at = min(care.retry_at, care.ended + _HURRIED_S)
 
     def _is_due(self, member: MemberView, care: _Care, now: float) -> bool:
         if care.job_id is not None or now < care.retry_at:

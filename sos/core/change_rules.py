@@ -118,7 +118,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     but = _but(MemberList(members=(member,)), situation)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
     if node in situation.disk_full or (owed and node in situation.disk_low):
-        return _stuck(text)
+        return _stuck(text + _stopped_writes(member, situation))
     if node in situation.failing:
         return _stuck(
             f"{name} is a member, but its resync keeps failing: {situation.failing[node]}"
@@ -133,6 +133,14 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
         return _done(text) if silent_s >= _GONE_S and situation.may_change else _working(text)
     progress = {"blobs owed": owed} if owed else {}
     return _working(text, progress=progress, eta_s=situation.eta_s.get(node))
+
+
+def _stopped_writes(new: Member, situation: Situation) -> str:
+    """The end of a line, if the larger quorum that came with ``new`` is not reached."""
+    members = situation.members
+    if situation.takes_blobs(members) or not situation.takes_blobs(members.without(new.node)):
+        return ""
+    return f"; writes are refused while {situation.hindrances(members)}: make room, or `sos member remove {new.name}`"
 
 
 def _why_away(member: Member, situation: Situation) -> str:

@@ -84,6 +84,11 @@ class Changes:
         change = self._change
         return change.name if change and change.action in (Action.REMOVE, Action.REPLACE) else None
 
+    @property
+    def is_waited_for(self) -> bool:
+        """Whether a command asks for it now."""
+        return self._change is not None and self._clock.monotonic() - self._asked_at <= _LET_GO_S
+
     def reset(self) -> None:
         """This node leads no more: who asked asks the next leader."""
         self._change = self._ended = None

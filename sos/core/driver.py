@@ -52,6 +52,9 @@ class ChangesWanted(Protocol):
     @property
     def leaver(self) -> str | None: ...
 
+    @property
+    def is_waited_for(self) -> bool: ...
+
     def reset(self) -> None: ...
 
 
@@ -206,6 +209,8 @@ class MemberDriver:
         """Look, and do the next thing. Twice a second while this node leads."""
         self._advance(self.situation(views))
         self._reach.update(self.learners)
+        if self._changes.is_waited_for:
+            self._catch_up.hurry()
 
     def turn(self) -> None:
         """At every turn of Raft: a newcomer on a busy cluster is close to the end of the log for moments only."""

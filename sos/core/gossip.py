@@ -25,6 +25,7 @@ REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
 # Nor does an older report say that its sender keeps up: two may get lost.
 _UP_TO_DATE_S: Final = 1.5
+_RESTART_S: Final = 600.0  # of a machine: so long the level of a node that is in no list may count
 
 _Word = TypeVar("_Word")
 
@@ -94,7 +95,7 @@ class Peers:
         self._table: tuple[float, NodeId, dict[str, Any]] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
-        self._levels_of_names: dict[str, int] = {}  # of whichever incarnation spoke last
+        self._recent_levels: _Newest[int] = _Newest(clock, _RESTART_S)
         self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
         self._log_ends: _Newest[LogEnd] = _Newest(clock)
         self._whole: set[NodeId] = set()  # connected, and has all that
@@ -110,7 +111,8 @@ class Peers:
             commit_index=commit_index,
             keeps_up=report.applied_index >= due,
         )
-        self._levels[peer] = self._levels_of_names[peer.partition("@")[0]] = report.level
+        self._levels[peer] = report.level
+        self._recent_levels.take(peer, report.level)
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
         self._log_ends.take(peer, end)
@@ -151,9 +153,11 @@ class Peers:
         """
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
 
-    def names_below(self, level: int) -> dict[str, int]:
-        """Those who last said that they apply less than ``level``, and what."""
-        return {name: told for name, told in self._levels_of_names.items() if told < level}
+    def levels_by_name(self) -> dict[str, int]:
+        """Of all that spoke lately, members or not; of each name its newest incarnation's."""
+        return {
+            peer.partition("@")[0]: level for peer, level in self._recent_levels.of_all().items()
+        }
 
     def have_told_levels(self, nodes: Collection[NodeId]) -> bool:
         """Whether each of ``nodes`` ever said what it applies."""

@@ -574,25 +574,20 @@ class Member:
             self._is_clock_off = is_clock_off(own_ms, clocks_ms)
 
     def lowest_level(self) -> int:
-        """What every member applies, also one that heals; the leader proposes nothing above it."""
+        """What every member applies, and who is to be admitted again without a person; the leader proposes nothing above it."""
         nodes = [NodeId(row.node) for row in self.raft.members.members]
         active = self.applied_level()
         lowest = self.peers.lowest_level(nodes, active=active)
-        older = self.peers.names_below(lowest)
-        return max(active, min([lowest, *(older[name] for name in older if self._heals(name))]))
-
-    def _heals(self, name: str) -> bool:
-        """Whether it is between the two entries that admit it again. One that is away, while `sos status` misses it."""
-        listed = self.raft.members.members
-        is_here = any(peer.partition("@")[0] == name for peer in self._transport.connected())
-        if any(row.name == name for row in listed) or (len(listed) % 2 and not is_here):
-            return False
+        # Who is below what the catalog has is locked out already.
+        older = {name: n for name, n in self.peers.levels_by_name().items() if active <= n < lowest}
+        if not older or self.raft.is_recovering:  # its level keeps version ids apart (decision 106)
+            return lowest
         with self.store.view() as view:
-            # The list in force may not be applied yet.
-            known = [(one.node, one.leaving) for one in view.removals()]
-            known += [(one.node, one.leaving) for one in view.members()]
-        marks = [leaving for node, leaving in known if node.partition("@")[0] == name]
-        return bool(marks) and not marks[-1]
+            is_leaving = {one.node.partition("@")[0]: one.leaving for one in view.removals()}
+            is_leaving |= {one.name: one.leaving for one in view.members()}
+        return min(
+            (n for name, n in older.items() if not is_leaving.get(name, True)), default=lowest
+        )
 
     def may_hear_more_levels(self) -> bool:
         """Whether a member that is connected has not told its level since this process began: it will within half a second."""

@@ -15,6 +15,7 @@ from sos.service.puller import Outcomes, Puller
 from sos.service.snapshots import SnapshotServer
 from tests.crash.calls import Run
 from tests.sim.nodes.machine import Machine
+from tests.sim.nodes.status import warnings
 
 _ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
 _WAIT_S: Final = (
@@ -23,7 +24,9 @@ _WAIT_S: Final = (
 _LOW_BYTES: Final = 512 * KIB
 
 
-def _command(run: Run, document: dict[str, str], seconds: float) -> dict[str, Any]:
+def _command(
+    run: Run, document: dict[str, str], seconds: float, wait_s: float = _WAIT_S
+) -> dict[str, Any]:
     """The last answer, as `sos member` waits. Raises: AssertionError if it has not ended after ``seconds``."""
     world = run.cluster.world
     end, moved_at = world.now + seconds, world.now
@@ -31,7 +34,7 @@ def _command(run: Run, document: dict[str, str], seconds: float) -> dict[str, An
         said = run.cluster.change(document, seconds=0.1)
         if not said.get("needs_person"):
             moved_at = world.now
-        if said["state"] not in ("unknown", "working") or world.now - moved_at > _WAIT_S:
+        if said["state"] not in ("unknown", "working") or world.now - moved_at > wait_s:
             return said
         assert world.now < end, said
 
@@ -106,6 +109,13 @@ def test_a_newcomer_that_is_too_small_for_a_blob_is_not_waited_for(
 
     assert said["needs_person"]
     assert "no room" in said["step"]
+
+    # By now 30 s pass between two attempts, which is more than the command waits.
+    run.cluster.world.run_for(3.0)
+    told = warnings(new)
+    run.until(lambda: warnings(new) != told)  # one more has just failed
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    assert _command(run, _ADD, 40.0, wait_s=8.0)["state"] == "done"
 
 
 def test_a_dead_member_is_replaced_before_the_command_gives_up_for_a_low_newcomer(

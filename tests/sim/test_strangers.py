@@ -18,7 +18,10 @@ from sos.core.rounds import Rounds
 from sos.errors import NotYet, Unavailable
 from sos.gateway import UseCases
 from sos.limits import PEER_CONFLICT_S_MAX
+from sos.raft.epochs import next_epoch
 from sos.raft.handshake import RefusalCode
+from sos.raft.members import MemberList
+from sos.raft.messages import encode_members
 from sos.settings import parse_address
 from tests.crash.calls import PATHS, Run, _read
 from tests.sim.nodes.checks import Watch
@@ -219,27 +222,67 @@ def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
         run.check()
 
 
-@pytest.mark.parametrize("goes_down", [False, True])
-def test_an_old_member_that_heals_is_not_locked_out(
-    goes_down: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scenarios 54, 60: between its two entries it stands in no list. The others raised the level then, and nobody could go back."""
+_RESTART_S = 5.0  # instead of ten minutes
+
+
+@pytest.fixture
+def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
+    """Three nodes, of which n2 is of the first release."""
+    monkeypatch.setattr("sos.core.gossip._RESTART_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
-    cluster, old = run.cluster, run.cluster.machines["n2"]
-    _report_as_old(old, monkeypatch)
-    with listening(cluster), closing(cluster):
+    _report_as_old(run.cluster.machines["n2"], monkeypatch)
+    with listening(run.cluster), closing(run.cluster):
         run.begin()
-        cluster.keep_up(lambda: 0.2)
-        old.wipe()
-        assert cluster.world.wait_for(lambda: len(cluster.listed()) == 2, 60.0, step_s=0.001)
-        if goes_down:
-            cluster.retire(old)
+        run.cluster.keep_up(lambda: 0.2)
+        yield run
 
-        run.asked = cluster.leader()
-        for _ in range(4):
-            assert isinstance(run.ask(_keep_versions), NotYet)
-            cluster.world.run_for(0.5)
 
-        cluster.machines[old.name] = old
-        run.until(lambda: len(cluster.listed()) == 3 and cluster.is_whole())
-        assert _levels(run) == {levels.FIRST}
+def _wipe_until_unlisted(run: Run) -> Machine:
+    old = run.cluster.machines["n2"]
+    old.wipe()
+    assert run.cluster.world.wait_for(lambda: len(run.cluster.listed()) == 2, 60.0, step_s=0.001)
+    run.asked = run.cluster.leader()
+    return old
+
+
+@pytest.mark.parametrize("goes_down", [False, True])
+def test_an_old_member_that_heals_is_not_locked_out(mixed: Run, goes_down: bool) -> None:
+    """Scenarios 54, 60: between its two entries it stands in no list. The others raised the level then, and nobody could go back."""
+    cluster, old = mixed.cluster, _wipe_until_unlisted(mixed)
+    if goes_down:
+        cluster.retire(old)
+
+    for _ in range(4):
+        assert isinstance(mixed.ask(_keep_versions), NotYet)
+        cluster.world.run_for(0.5)
+
+    cluster.machines[old.name] = old
+    mixed.until(lambda: len(cluster.listed()) == 3 and cluster.is_whole())
+    assert _levels(mixed) == {levels.FIRST}
+
+
+def test_an_old_member_that_never_finishes_healing_holds_nobody_back_for_ever(mixed: Run) -> None:
+    """It stands in no list, so no command could take it out."""
+    mixed.cluster.retire(_wipe_until_unlisted(mixed))
+    mixed.cluster.world.run_for(_RESTART_S + 1.0)
+
+    assert isinstance(mixed.ask(_keep_versions), Done)
+
+
+def test_an_old_node_that_a_recovery_left_out_does_not_hold_back_its_level(mixed: Run) -> None:
+    """Without the fifth one, ids of lost versions come again (decision 106); and it is asked for only once."""
+    cluster, survivor = mixed.cluster, mixed.cluster.machines["n1"]
+    assert survivor.core is not None
+    assert survivor.member is not None
+    rows = survivor.member.raft.members.members[:1]
+    alone = MemberList(members=rows, epoch=next_epoch(0, [survivor.node_id]))
+    survivor.core._directory.write_recovered(epoch=alone.epoch, members=encode_members(alone))
+    cluster.retire(survivor)
+    cluster.retire(cluster.machines["n3"])
+    cluster.machines["n2"].wipe()
+    cluster.world.run_for(3.0)
+
+    cluster.machines[survivor.name] = survivor
+    mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
+
+    assert survivor.member.applied_level() == levels.FIFTH

@@ -68,6 +68,21 @@ def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> Si
     return _situation("n1", "n2", "n3", **given | more)
 
 
+def test_a_command_that_gives_up_says_that_writes_have_stopped() -> None:
+    """Three members wrote on with one low disk; four with two do not."""
+    names, low = ("n1", "n2", "n3", "n4"), frozenset(map(_node, ("n2", "n4")))
+    situation = _situation(*names, in_sync=frozenset(), blobs_owed={_node("n4"): 1}, disk_low=low)
+
+    answer = judge(_add("n4"), situation).answer
+
+    assert answer.needs_person
+    assert "writes are refused" in answer.step
+    assert "`sos member remove n4`" in answer.step
+    alone = judge(_add("n4"), replace(situation, disk_low=low - {_node("n2")})).answer
+    assert alone.needs_person
+    assert "writes are refused" not in alone.step
+
+
 def _newcomer(name: str, *, asks: bool = False) -> dict[str, Any]:
     """A newcomer that has all of the log and is fed."""
     member = _member(name)
