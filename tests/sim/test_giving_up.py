@@ -112,8 +112,8 @@ def test_a_newcomer_that_is_too_small_for_a_blob_is_not_waited_for(
 
     # By now 30 s pass between two attempts, which is more than the command waits.
     run.cluster.world.run_for(3.0)
-    told = warnings(new)
-    run.until(lambda: warnings(new) != told)  # one more has just failed
+    before = warnings(new)
+    run.until(lambda: warnings(new) != before)  # one more has just failed
     monkeypatch.setattr(os, "statvfs", statvfs)
     assert _command(run, _ADD, 40.0, wait_s=8.0)["state"] == "done"
 
