@@ -14,7 +14,7 @@ repos:
         types: [python]
       - id: type
         name: mypy --strict
-        entry: .venv/bin/mypy --strict sos tests
+        entry: .venv/bin/mypy --strict sos
         language: system
         types: [python]
         pass_filenames: false

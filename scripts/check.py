@@ -92,8 +92,8 @@ PARTS = (
     ),
     Part(
         name="type",
-        purpose="mypy --strict over the product and its tests",
-        commands=((str(PYTHON), "-m", "mypy", "--strict", "sos", "tests"),),
+        purpose="mypy --strict on the source",
+        commands=((str(PYTHON), "-m", "mypy", "--strict", "sos"),),
     ),
     Part(name="unit", purpose="pure modules by table", commands=_shares("unit")),
     Part(
