@@ -58,6 +58,7 @@ __all__ = [
 ]
 
 NODE_PORT_DEFAULT: Final = 9300
+REGION_DEFAULT: Final = "us-east-1"
 CLUSTER_KEY_CHARS_MIN: Final = 16
 ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@-]{3,128}\Z")
 SECRET_KEY_CHARS_MIN: Final = 8
@@ -186,20 +187,34 @@ def _assemble(draft: _Draft, *, cores: int) -> Config | None:
     test_fields = (f.name for f in dataclasses.fields(TestConfig))
     return Config(
         node=node,
-        s3=S3Config(
-            listen=values["s3.listen"],
-            region=values["s3.region"],
-            domain=values["s3.domain"],
-            superset=values["s3.superset"],
-            new_bucket_acl=values["s3.new_bucket_acl"],
-            tls_cert=values["s3.tls_cert"],
-            tls_key=values["s3.tls_key"],
-        ),
+        s3=_assemble_s3(values),
         admin=AdminConfig(listen=values["admin.listen"]),
         secrets=secrets,
         log=LogConfig(level=values["log.level"]),
         membership=MembershipConfig(admit=values["membership.admit"]),
         test=TestConfig(**{name: values[f"test.{name}"] for name in test_fields}),
+    )
+
+
+def _assemble_s3(values: Mapping[str, Any]) -> S3Config:
+    """Fill in the defaults that depend on another setting. An explicit value always wins."""
+
+    def given_or(key: str, default: object) -> Any:  # noqa: ANN401 - the type depends on the key
+        return default if values[key] is None else values[key]
+
+    is_minio = values["s3.compat"] == "minio"
+    return S3Config(
+        listen=values["s3.listen"],
+        region=given_or("s3.region", REGION_DEFAULT),
+        any_region=given_or("s3.any_region", values["s3.region"] is None),
+        domain=values["s3.domain"],
+        compat=values["s3.compat"],
+        superset=given_or("s3.superset", is_minio),
+        new_bucket_acl=given_or("s3.new_bucket_acl", "open" if is_minio else "enforced"),
+        sigv2=values["s3.sigv2"],
+        trusted_proxies=values["s3.trusted_proxies"],
+        tls_cert=values["s3.tls_cert"],
+        tls_key=values["s3.tls_key"],
     )
 
 

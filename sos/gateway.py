@@ -214,6 +214,9 @@ async def _run(inheritance: Inheritance) -> None:
             scheme="https" if config.s3.tls_cert else "http",
             opens_new_buckets=config.s3.new_bucket_acl == "open",
             superset=config.s3.superset,
+            any_region=config.s3.any_region,
+            minio_compat=config.s3.compat == "minio",
+            sigv2=config.s3.sigv2,
         )
         sizes = _memory(config)
         memory = FreeMemory(sizes.short_at, forget_unneeded)
@@ -548,7 +551,7 @@ def _open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncEx
     executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
     cases = open_use_cases(gateway, stack, executor)
-    gate = Gate(gateway.access, region=settings.region, clock=gateway.clock)
+    gate = Gate(gateway.access, settings=settings, clock=gateway.clock)
     handlers = Handlers(
         access=gateway.access,
         buckets=cases.buckets,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -102,6 +103,17 @@ def _parse_new_bucket_acl(text: str) -> str:
     return text
 
 
+def _parse_compat(text: str) -> str:
+    if text not in ("aws", "minio"):
+        raise ValueError("expected aws or minio")
+    return text
+
+
+def _parse_networks(text: str) -> tuple[str, ...]:
+    items = filter(None, (part.strip() for part in text.split(",")))
+    return tuple(str(ipaddress.ip_network(item)) for item in items)
+
+
 def _parse_size(text: str) -> int:
     if not text.isascii() or not text.isdigit() or int(text) == 0:
         raise ValueError("expected a number of bytes")
@@ -137,10 +149,14 @@ SETTINGS: Final = (
     _setting("node.memory_bytes", "memory-bytes", _parse_size, None),
     _setting("node.scrub_bytes_s", "scrub-bytes-s", _parse_size, SCRUB_BYTES_S),
     _setting("s3.listen", "s3", parse_address, Address(host="127.0.0.1", port=9000)),
-    _setting("s3.region", "region", _parse_region, "us-east-1"),
+    _setting("s3.region", "region", _parse_region, None),
+    _setting("s3.any_region", "s3-any-region", _parse_bool, None),
     _setting("s3.domain", "s3-domain", _parse_domain, ""),
-    _setting("s3.superset", "s3-superset", _parse_bool, False),
-    _setting("s3.new_bucket_acl", "s3-new-bucket-acl", _parse_new_bucket_acl, "enforced"),
+    _setting("s3.superset", "s3-superset", _parse_bool, None),
+    _setting("s3.new_bucket_acl", "s3-new-bucket-acl", _parse_new_bucket_acl, None),
+    _setting("s3.compat", "s3-compat", _parse_compat, "aws"),
+    _setting("s3.sigv2", "s3-sigv2", _parse_bool, True),
+    _setting("s3.trusted_proxies", "trusted-proxies", _parse_networks, ()),
     _setting("s3.tls_cert", "s3-tls-cert", str, ""),
     _setting("s3.tls_key", "s3-tls-key", str, ""),
     _setting("admin.listen", "admin", parse_address, Address(host="127.0.0.1", port=9400)),

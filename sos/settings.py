@@ -81,6 +81,9 @@ class S3Config:
 
     ``superset``: also accept what the RFCs allow and AWS refuses (docs/s3-compatibility.md).
     ``new_bucket_acl``: enforced, a new bucket has no ACLs and blocks public access; open, neither.
+    ``any_region``: accept signatures for every region name, not only for ``region``.
+    ``compat``: aws or minio, the store to follow where the two differ.
+    ``trusted_proxies``: networks in CIDR notation whose forwarding headers are believed.
     """
 
     listen: Address
@@ -90,6 +93,10 @@ class S3Config:
     new_bucket_acl: str
     tls_cert: str
     tls_key: str
+    any_region: bool = True
+    compat: str = "aws"
+    sigv2: bool = True
+    trusted_proxies: tuple[str, ...] = ()
 
 
 DOMAIN_FLAG: Final = "--s3-domain"
@@ -231,6 +238,8 @@ def to_plain(config: Config) -> dict[str, Any]:
 def from_plain(plain: Mapping[str, Any]) -> Config:
     """The value that ``to_plain`` took apart (lists instead of tuples are fine)."""
     node = plain["node"]
+    s3 = dict(plain["s3"])
+    s3.update(listen=Address(**s3["listen"]), trusted_proxies=tuple(s3["trusted_proxies"]))
     test = dict(plain["test"])
     for name in ("dial", "blob_dial"):
         test[name] = tuple(
@@ -251,7 +260,7 @@ def from_plain(plain: Mapping[str, Any]) -> Config:
             scrub_bytes_s=node["scrub_bytes_s"],
             join=tuple(Address(**row) for row in node["join"]),
         ),
-        s3=S3Config(**{**plain["s3"], "listen": Address(**plain["s3"]["listen"])}),
+        s3=S3Config(**s3),
         admin=AdminConfig(listen=Address(**plain["admin"]["listen"])),
         secrets=Secrets(**plain["secrets"]),
         log=LogConfig(**plain["log"]),

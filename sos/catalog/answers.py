@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from sos.catalog.model import (
     NULL_VERSION,
+    STANDARD_CLASS,
     AccountId,
     BlobId,
     ChecksumAlgorithm,
@@ -144,6 +145,7 @@ class ListedObject(NamedTuple):
     older: int = 0
     number: int = 0
     owner: AccountId = AccountId("")  # as ``ObjectRecord.owner``
+    storage_class: str = STANDARD_CLASS
 
 
 @value()

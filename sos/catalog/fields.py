@@ -14,6 +14,7 @@ from sos.catalog.model import (
     ALWAYS,
     CANONICAL_ID,
     SOURCE_ALWAYS,
+    STANDARD_CLASS,
     AccessKeyId,
     AccountId,
     BlobBody,
@@ -195,11 +196,14 @@ def headers_fields(headers: StoredHeaders | None) -> tuple[object, ...] | str | 
         headers.content_language,
         headers.expires,
     )
+    if headers.storage_class != STANDARD_CLASS:  # feature level 7
+        return (headers.content_type, *plain, headers.user, headers.storage_class)
     if plain == _NONE_PLAIN and not headers.user:
         return headers.content_type if headers.content_type is not None else ()
     return (headers.content_type, *plain, headers.user)
 
 
+_HEADER_FIELDS: Final = 7  # in the list form, before the optional storage class
 _NONE_PLAIN: Final = (None, None, None, None, None)
 
 
@@ -220,7 +224,7 @@ def headers_from(value: object) -> StoredHeaders:
     fields = items(value)
     if not fields:
         return NO_HEADERS
-    content_type, cache, disposition, encoding, language, expires, user = fields
+    content_type, cache, disposition, encoding, language, expires, user, *_ = fields
     pairs = tuple(_pair(pair) for pair in items(user))
     return StoredHeaders(
         content_type=text_or_none(content_type),
@@ -230,7 +234,16 @@ def headers_from(value: object) -> StoredHeaders:
         content_language=text_or_none(language),
         expires=text_or_none(expires),
         user=pairs,
+        storage_class=storage_class_from(fields),
     )
+
+
+def storage_class_from(fields: list[Any]) -> str:
+    """The storage class in the list form of ``headers_fields``. Raises: PackingError, ValueError."""
+    if len(fields) <= _HEADER_FIELDS:
+        return STANDARD_CLASS
+    (label,) = fields[_HEADER_FIELDS:]
+    return text(label)
 
 
 def condition_fields(condition: WriteCondition) -> tuple[bool, str | None] | None:

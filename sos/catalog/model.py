@@ -26,6 +26,7 @@ NULL_VERSION: Final = VersionNumber(0)
 ANONYMOUS: Final = AccessKeyId("!anonymous")
 NOBODY: Final = AccountId("nobody")
 ROOT_ACCOUNT: Final = AccountId("root")  # as the owner of an object, where "" means the bucket's
+STANDARD_CLASS: Final = "STANDARD"
 
 
 # --- values ---------------------------------------------------------------------------------------
@@ -69,6 +70,7 @@ class StoredHeaders:
     content_language: str | None = None
     expires: str | None = None
     user: tuple[tuple[str, str], ...] = ()
+    storage_class: str = STANDARD_CLASS  # a label: every class is stored in the same way
 
 
 @value()

@@ -23,11 +23,13 @@ from sos.catalog.fields import (
     headers_from,
     lock_fields,
     lock_from,
+    storage_class_from,
     tags_from,
 )
 from sos.catalog.keys import INLINE_KEY_BYTES, PREFIX_BYTES, describe
 from sos.catalog.model import (
     NULL_VERSION,
+    STANDARD_CLASS,
     AccessKeyId,
     AccessKeyRecord,
     AccountId,
@@ -274,22 +276,23 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
     listed = []
     for (key, _, _), body, fields in zip(rows, bodies, unpacked, strict=True):
         if body.startswith(_PLAIN_START):
-            _, _, size_bytes, modified_ms, etag, md5, algorithm, _, _, _, _, _ = fields
+            _, _, size_bytes, modified_ms, etag, md5, algorithm, _, _, _, _, headers = fields
             more = _PLAIN_LISTED
         elif body.startswith(_DETAILED_START):
             # fmt: off
-            (_, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm, _, _, _, _, _,
+            (_, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm, _, _, _, _, headers,
              number, is_null, older, _, composite, _, _, _, _, owner) = fields  # slices take longer
             # fmt: on
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
         elif body.startswith(_LOCKED_START):  # the same with a lock, which listings do not show
             _, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm = fields[:8]
-            number, is_null, older, _, composite, _, _, _, _, owner = fields[13:23]
+            headers, number, is_null, older, _, composite, _, _, _, _, owner = fields[12:23]
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
         else:
             raise _what_is_wrong(rows)
         entry = (key.decode(), size_bytes, etag or md5.hex(), modified_ms, ALGORITHMS[algorithm])
-        listed.append(_listed_object(entry + more))
+        label = storage_class_from(headers) if type(headers) is list else STANDARD_CLASS
+        listed.append(_listed_object((*entry, *more, label)))
     return listed
 
 

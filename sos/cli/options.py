@@ -27,7 +27,11 @@ _NODE_FLAGS = (
     ("scrub-bytes-s", "BYTES", "how fast the paced scrub re-reads blobs (default 10485760)"),
     ("s3-tls-cert", "FILE", "certificate chain for HTTPS"),
     ("s3-tls-key", "FILE", "its private key"),
-    ("region", "NAME", "region of the S3 signatures (default us-east-1)"),
+    ("region", "NAME", "the cluster's region (default: report us-east-1, accept any)"),
+    ("s3-any-region", "true|false", "accept signatures for any region (default: unless --region)"),
+    ("s3-compat", "aws|minio", "the store to follow where the two differ (default aws)"),
+    ("s3-sigv2", "true|false", "accept Signature Version 2 (default true)"),
+    ("trusted-proxies", "CIDR,...", "believe X-Forwarded-* and Forwarded from these addresses"),
     ("s3-domain", "NAME", "also serve buckets as BUCKET.NAME"),
     ("s3-superset", "true|false", "also accept what the RFCs allow and AWS refuses"),
     (

@@ -230,7 +230,7 @@ class S3App:
                 self._tls_bytes_left += ahead_bytes
         ahead_bytes = self._take_room(body)
         try:
-            verified, key = await self._gate.admit(head, target.bucket)
+            verified, key = await self._gate.admit(head, target)
             return await self._dispatch(
                 Exchange(
                     head=head,

@@ -104,6 +104,11 @@ class Connection(asyncio.Protocol):
         return str(peer[0]).removeprefix("::ffff:") if peer else ""
 
     @property
+    def scheme(self) -> str:
+        """The scheme of this connection: ``http`` or ``https``."""
+        return "https" if self.tls_version else "http"
+
+    @property
     def tls_version(self) -> str:
         """As in ``1.3``; empty without TLS."""
         tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")

@@ -59,6 +59,11 @@ class Client(Protocol):
         """As in ``1.3``; empty without TLS."""
         ...
 
+    @property
+    def scheme(self) -> str:
+        """The scheme that the client used: ``http`` or ``https``."""
+        ...
+
     def note_admitted(self) -> None:
         """A request of its was signed, or was allowed without a signature: it is no stranger any more."""
         ...

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from sos.clock import Clock
     from sos.s3.head import RequestHead
     from sos.s3.sigv4 import Claim, Verified
+    from sos.s3.target import S3Settings, Target
     from sos.service.access import CatalogAccess
 
 _RECORDS_MAX: Final = 4096
@@ -34,18 +35,18 @@ ANONYMOUS_KEY: Final = AccessKeyRecord(
 class Gate:
     """Proves who sent a request."""
 
-    def __init__(self, access: CatalogAccess, *, region: str, clock: Clock) -> None:
+    def __init__(self, access: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
         self._access = access
-        self._region = region
+        self._region = settings.region
         self._clock = clock
         self._keys = SigningKeys()
         self._records: dict[str, AccessKeyRecord] = {}
 
-    async def admit(self, head: RequestHead, bucket: str) -> tuple[Verified, AccessKeyRecord]:
+    async def admit(self, head: RequestHead, target: Target) -> tuple[Verified, AccessKeyRecord]:
         """Who sent the request, and the key's record: its limits never change. Raises: the errors of s3.md 3.4; Unavailable."""
         claim = parse_authorization(head, region=self._region, now_ms=self._clock.wall_ms())
         if isinstance(claim, Anonymous):
-            await self.admit_nobody(bucket)
+            await self.admit_nobody(target.bucket)
             return as_anonymous(head), ANONYMOUS_KEY
         record = self._records.get(claim.access_key) or self._access.peek(
             lambda view: _enabled(view, claim.access_key)

@@ -29,7 +29,6 @@ _CHECKSUM: Final = {
     for algorithm in ChecksumAlgorithm
     for composite in (False, True)
 }
-_STANDARD: Final = "<StorageClass>STANDARD</StorageClass>"
 # Canonical ids of those who own entries and not the bucket, by how the catalog names them.
 Others = Mapping[AccountId, str]
 NO_OTHERS: Final[Others] = {}
@@ -144,7 +143,7 @@ def _append_versions(
     ids: Sequence[str],
 ) -> None:
     """One element per version; like ``_append_objects``, which says why it is written so."""
-    tail = f"</Size>{owner}{_STANDARD}</Version>"
+    tail = f"</Size>{owner}<StorageClass>"
     previous: ChecksumAlgorithm | None = None
     previous_composite = False
     between = ""
@@ -152,7 +151,9 @@ def _append_versions(
     if not is_odd("".join([entry[0] for entry in page.versions])):
         encode = str
     for entry, is_latest, version_id in zip(page.versions, page.is_latest, ids, strict=True):
-        key, size_bytes, etag, modified_ms, algorithm, composite, is_marker, _, _, _, _ = entry
+        key, size_bytes, etag, modified_ms, algorithm, composite, is_marker, _, _, _, _, label = (
+            entry
+        )
         head = (
             f"<Key>{encode(key)}</Key><VersionId>{version_id}</VersionId>"
             f"<IsLatest>{'true' if is_latest else 'false'}</IsLatest>"
@@ -164,7 +165,10 @@ def _append_versions(
         if algorithm is not previous or composite is not previous_composite:
             previous, previous_composite = algorithm, composite
             between = f"&quot;</ETag>{_CHECKSUM[algorithm, composite]}<Size>"
-        parts.append(f"<Version>{head}<ETag>&quot;{etag}{between}{size_bytes}{tail}")
+        parts.append(
+            f"<Version>{head}<ETag>&quot;{etag}{between}{size_bytes}"
+            f"{tail}{label}</StorageClass></Version>"
+        )
 
 
 def page_head(
@@ -193,12 +197,13 @@ def _append_objects(
     """One element per key. The hot loop: odd characters are looked for in the whole page, and dates are cached."""
     is_odd = _ODD_IN_URL.search if parameters.encodes_url else find_special
     encode = encoder(parameters) if is_odd("".join([entry[0] for entry in page.objects])) else None
-    tail = f"</Size>{owner}{_STANDARD}</Contents>"
+    tail = f"</Size>{owner}<StorageClass>"
     previous: ChecksumAlgorithm | None = None
     previous_composite = False
     between = ""
     append = parts.append
-    for key, size_bytes, etag, modified_ms, algorithm, composite, _, _, _, _, _ in page.objects:
+    for entry in page.objects:
+        key, size_bytes, etag, modified_ms, algorithm, composite, _, _, _, _, _, label = entry
         if encode is not None:
             key = encode(key)
         # hashing an Enum member costs more than the rest of the line
@@ -208,7 +213,7 @@ def _append_objects(
         append(
             f"<Contents><Key>{key}</Key><LastModified>{format_iso(modified_ms // 1000)}</LastModified>"
             f"<ETag>&quot;{etag}"
-            f"{between}{size_bytes}{tail}"
+            f"{between}{size_bytes}{tail}{label}</StorageClass></Contents>"
         )
 
 

@@ -31,9 +31,12 @@ class S3Settings:
 
     region: str = "us-east-1"
     domains: tuple[str, ...] = ()
-    scheme: str = "http"  # of the S3 port, for the locations that answers name
+    scheme: str = "http"  # of the S3 port
     opens_new_buckets: bool = False  # with ACLs, and without a public access block
     superset: bool = False  # also accept what RFC 9110 and 9112 allow and AWS refuses (s3.md 0)
+    any_region: bool = False  # accept signatures for every region name, not only for ``region``
+    minio_compat: bool = False  # also accept what MinIO accepts and AWS refuses
+    sigv2: bool = True  # accept Signature Version 2
 
 
 class Kind(Enum):
@@ -285,10 +288,10 @@ def host_bucket(host: str, domains: tuple[str, ...]) -> str:
     return ""
 
 
-def object_url(settings: S3Settings, host: str, bucket: str, key: str) -> str:
+def object_url(settings: S3Settings, scheme: str, host: str, bucket: str, key: str) -> str:
     """Where an object is found, by the ``Host`` of the request that stored it."""
     path = key if host_bucket(host, settings.domains) else f"{bucket}/{key}"
-    return f"{settings.scheme}://{host}/{quote(path, safe='/~')}"
+    return f"{scheme}://{host}/{quote(path, safe='/~')}"
 
 
 def _split_path(head: RequestHead, settings: S3Settings) -> tuple[str, str]:

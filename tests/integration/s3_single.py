@@ -298,7 +298,7 @@ class _Parts:
             clock=SystemClock(),
             shows_index=True,
         )
-        gate = Gate(access, region=self._settings.region, clock=clock)
+        gate = Gate(access, settings=self._settings, clock=clock)
         handlers = Handlers(
             access=access,
             buckets=buckets,

@@ -190,7 +190,9 @@ class MultipartHandlers:
             raise _part_error(result, parts, operation.upload.hex())
         if not isinstance(result, Stored):
             raise self._rejected(result, exchange, target, upload_id=operation.upload.hex())
-        location = object_url(self._settings, operation.host, target.bucket, target.key)
+        location = object_url(
+            self._settings, exchange.client.scheme, operation.host, target.bucket, target.key
+        )
         document = render_complete(target.bucket, target.key, location, result)
         headers = expiration_headers(result.expiry)
         headers += self._cluster.written_version(result.version)

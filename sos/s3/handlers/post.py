@@ -134,7 +134,7 @@ class PostHandlers:
             if isinstance(result, Rejection):
                 raise s3_error_for(result, subject)
             assert isinstance(result, Stored)
-            return self._answer(head, fields, bucket, name, result)
+            return self._answer(head, client, fields, bucket, name, result)
 
         return store
 
@@ -189,13 +189,16 @@ class PostHandlers:
     def _answer(
         self,
         head: RequestHead,
+        client: Client,
         fields: Mapping[str, str],
         bucket: str,
         key: str,
         result: Stored,
     ) -> Response:
         etag = f'"{result.etag}"'
-        location = object_url(self._settings, head.headers.get("host", ""), bucket, key)
+        location = object_url(
+            self._settings, client.scheme, head.headers.get("host", ""), bucket, key
+        )
         headers = [("ETag", etag), *checksum_headers(result.checksum)]
         headers += self._cluster.written_version(result.version)
         redirect = fields.get("success_action_redirect") or fields.get("redirect", "")
