@@ -19,7 +19,9 @@ THIRD: Final = 3  # accounts, and what a gateway of the second would overlook: a
 FOURTH: Final = 4  # small bodies in whole pages of the catalog
 FIFTH: Final = 5  # numbers of commands, and so version ids, never come again after `sos recover`
 SIXTH: Final = 6  # the uploads of a deleted bucket go by and by
-LEVEL: Final = SIXTH  # the highest this build applies
+# Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
+SEVENTH: Final = 7
+LEVEL: Final = SEVENTH  # the highest this build applies
 UNKNOWN: Final = 1 << 16  # of what this build does not know: above every level there is
 
 

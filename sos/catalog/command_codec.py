@@ -31,6 +31,7 @@ from sos.catalog.commands import (
     RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
+    RotateRootKey,
     SeenSource,
     SetVersioning,
 )
@@ -68,8 +69,15 @@ from sos.catalog.fields import (
     text_or_none,
     version_or_none,
 )
-from sos.catalog.model import AccountId, BucketSetting, Checksum, ObjectLock, Versioning
-from sos.levels import FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, UNKNOWN
+from sos.catalog.model import (
+    STANDARD_CLASS,
+    AccountId,
+    BucketSetting,
+    Checksum,
+    ObjectLock,
+    Versioning,
+)
+from sos.levels import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, UNKNOWN
 from sos.packing import PackingError, pack, unpack
 
 _Value = TypeVar("_Value")
@@ -79,6 +87,9 @@ _REPORT_TAG: Final = 7  # of ``ReportHolders``, which is also told without decod
 # --- encoders ---------------------------------------------------------------------------
 # What a later release added to a command is one more field of version 2, a list; without any of it, version 1 is written.
 def _put_object_fields(c: PutObject) -> tuple[object, ...]:
+    if c.headers.storage_class != STANDARD_CLASS:
+        plain = replace(c, headers=upload_codec.in_standard_class(c.headers))
+        return upload_codec.classed_fields(_put_object_fields(plain), c.headers.storage_class)
     if c.lock is not None:
         return upload_codec.locked_fields(_put_object_fields(replace(c, lock=None)), c.lock)
     if c.spares_others:
@@ -106,6 +117,9 @@ def _plain_put_fields(c: PutObject) -> tuple[object, ...]:
 
 
 def _copy_object_fields(c: CopyObject) -> tuple[object, ...]:
+    if c.storage_class != STANDARD_CLASS:
+        plain = replace(c, storage_class=STANDARD_CLASS)
+        return upload_codec.classed_fields(_copy_object_fields(plain), c.storage_class)
     if c.lock is not None:
         return upload_codec.locked_fields(_copy_object_fields(replace(c, lock=None)), c.lock)
     more: tuple[object, ...] = (
@@ -137,7 +151,7 @@ def _plain_copy_fields(c: CopyObject) -> tuple[object, ...]:
         c.bucket,
         c.key,
         c.modified_ms,
-        headers_fields(c.headers),
+        headers_fields(c.headers and upload_codec.in_standard_class(c.headers)),
         checksum_fields(c.checksum),
         c.expect_commit_index,
         c.changes_something,
@@ -180,6 +194,8 @@ def _delete_objects_fields(c: DeleteObjects) -> tuple[object, ...]:
 def _create_access_key_fields(c: CreateAccessKey) -> tuple[object, ...]:
     plain = (c.access_key, c.secret_key, c.created_ms)
     more = (c.name, c.read_only, c.buckets, c.prefixes)
+    if c.objects_only:
+        return (9, 4, *plain, (*more, c.account or None))
     if c.account:
         return (9, 3, *plain, (*more, c.account))
     return (9, 1, *plain) if more == _UNLIMITED else (9, 2, *plain, more)
@@ -223,9 +239,10 @@ _COMMAND_FIELDS: Final[dict[type, Callable[[Any], tuple[object, ...]]]] = {
     DeleteObjects: _delete_objects_fields,
     ReportHolders: lambda c: (_REPORT_TAG, 1 + c.owes_lost, c.node, c.sequence, c.gained, c.lost),
     RaiseSweepFloor: lambda c: (8, 1, c.floor_index),
-    RaiseLevel: lambda c: (12, {FOURTH: 1, FIFTH: 2}[c.level]),
+    RaiseLevel: lambda c: (12, {FOURTH: 1, FIFTH: 2, SEVENTH: 3}[c.level]),
     CreateAccessKey: _create_access_key_fields,
     RevokeAccessKey: lambda c: (10, 1, c.access_key),
+    RotateRootKey: lambda c: (42, 1, c.access_key, c.secret_key, c.created_ms, c.replaces),
     SetVersioning: lambda c: (11, 1, c.access_key, c.bucket, c.versioning.value, c.access_epoch),
     CreateAccount: lambda c: (40, 1, c.account, c.name, c.created_ms),
     PutObjectAcl: _put_object_acl_fields,
@@ -453,13 +470,23 @@ def _create_access_key(fields: list[Any]) -> CreateAccessKey:
         read_only=flag(read_only),
         buckets=tuple(bucket_name(bucket) for bucket in items(buckets)),
         prefixes=tuple(text(prefix) for prefix in items(prefixes)),
-        account=account_id(account[0]) if account else AccountId(""),
+        account=AccountId("") if account in ([], [None]) else account_id(account[0]),
     )
 
 
 def _revoke_access_key(fields: list[Any]) -> RevokeAccessKey:
     (access_key,) = fields
     return RevokeAccessKey(access_key=access_key_id(access_key))
+
+
+def _rotate_root_key(fields: list[Any]) -> RotateRootKey:
+    access_key, secret_key, created_ms, replaces = fields
+    return RotateRootKey(
+        access_key=access_key_id(access_key),
+        secret_key=text(secret_key),
+        created_ms=number(created_ms),
+        replaces=access_key_id(replaces),
+    )
 
 
 def _set_versioning(fields: list[Any]) -> SetVersioning:
@@ -517,6 +544,16 @@ def _with_lock(fields: list[Any]) -> Command:
     if not isinstance(command, PutObject | CopyObject | CreateUpload) or command.lock is not None:
         raise refuse("locked command")
     return replace(command, lock=lock_from(lock))
+
+
+def _with_storage_class(fields: list[Any]) -> Command:
+    data, label = fields
+    command = decode_command(data)
+    if isinstance(command, CopyObject):
+        return replace(command, storage_class=text(label))
+    if not isinstance(command, PutObject | CreateUpload):
+        raise refuse("command with a storage class")
+    return replace(command, headers=replace(command.headers, storage_class=text(label)))
 
 
 def _bypassing(fields: list[Any]) -> Command:
@@ -614,6 +651,10 @@ _COMMANDS: Final[dict[tuple[int, int], Callable[[list[Any]], Command]]] = {
     (33, 1): _with_lock,
     (34, 1): _bypassing,
     (35, 1): _put_object_lock,
+    (9, 4): lambda fields: replace(_create_access_key(fields), objects_only=True),
+    (12, 3): lambda fields: _raise_level(fields, SEVENTH),
+    (36, 1): _with_storage_class,
+    (42, 1): _rotate_root_key,
     **upload_codec.DECODERS,
 }
 
@@ -626,9 +667,15 @@ _OF_THIRD: Final = frozenset(
         *((3, 3), (4, 4), (5, 3), (6, 3), (22, 2)),
     }
 )
+_OF_SEVENTH: Final = frozenset({(9, 4), (12, 3), (36, 1), (42, 1)})
 COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
-    (tag, version): FIRST if version == 1 and tag <= 10 else SECOND for tag, version in _COMMANDS
-} | {**dict.fromkeys(_OF_THIRD, THIRD), (12, 1): FOURTH, (12, 2): FIFTH, (2, 3): SIXTH}
+    **{(tag, n): FIRST if n == 1 and tag <= 10 else SECOND for tag, n in _COMMANDS},
+    **dict.fromkeys(_OF_THIRD, THIRD),
+    (12, 1): FOURTH,
+    (12, 2): FIFTH,
+    (2, 3): SIXTH,
+    **dict.fromkeys(_OF_SEVENTH, SEVENTH),
+}
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
 _DELETES_TAGS: Final = (bytes([6]), bytes([34]))  # DeleteObjects, and a delete that bypasses locks

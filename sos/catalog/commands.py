@@ -7,6 +7,7 @@ from typing import NamedTuple
 from sos.catalog.model import (
     ALWAYS,
     SOURCE_ALWAYS,
+    STANDARD_CLASS,
     AccessKeyId,
     AccountId,
     BlobId,
@@ -122,6 +123,7 @@ class CopyObject:
     lock: ObjectLock | None = None
     spares_others: bool = False
     seen_source: SeenSource | None = None
+    storage_class: str = STANDARD_CLASS  # of the copy; the class in ``headers`` is not used
 
 
 @value()
@@ -186,7 +188,7 @@ class RaiseSweepFloor:
 class RaiseLevel:
     """Every member applies ``level`` (``sos.levels``), and nobody goes back to a release before it: use what it brought."""
 
-    level: int = FOURTH  # or FIFTH; the others came with commands of their own
+    level: int = FOURTH  # or FIFTH or SEVENTH; the others came with commands of their own
 
 
 @value()
@@ -201,6 +203,17 @@ class CreateAccessKey:
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     account: AccountId = AccountId("")
+    objects_only: bool = False
+
+
+@value()
+class RotateRootKey:
+    """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
+
+    access_key: AccessKeyId
+    secret_key: str
+    created_ms: int
+    replaces: AccessKeyId
 
 
 @value()
@@ -387,6 +400,7 @@ Command = (
     | RaiseLevel
     | CreateAccessKey
     | RevokeAccessKey
+    | RotateRootKey
     | Expire
     | CreateAccount
     | SetVersioning

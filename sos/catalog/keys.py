@@ -77,6 +77,7 @@ MEMBERS_KEY: Final = META + b"members"
 REMOVED_KEY: Final = META + b"removed"
 DROPPING_KEY: Final = META + b"dropping"
 LEVEL_KEY: Final = META + b"level"  # only once it is above the first
+ROOT_KEY: Final = META + b"root"  # names the root access key, once it has been rotated
 
 TABLES: Final = {
     META[0]: "meta",

@@ -286,9 +286,10 @@ class Manifest:
 
 @value()
 class AccessKeyRecord:
-    """An access key. ``root`` keys come with the formation record.
+    """An access key. ``root`` marks the current root key and every former one.
 
     A key is limited to ``buckets``, and in each to keys with one of ``prefixes``; empty: not limited.
+    ``objects_only``: the key may write objects, but may not create, configure or delete buckets.
     """
 
     access_key: AccessKeyId
@@ -301,6 +302,7 @@ class AccessKeyRecord:
     read_only: bool = False
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
+    objects_only: bool = False
 
 
 @value()

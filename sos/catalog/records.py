@@ -444,6 +444,8 @@ def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberCopies:
 def encode_access_key(record: AccessKeyRecord) -> bytes:
     plain = (record.secret_key, record.root, record.enabled, record.created_ms)
     more = (record.name, record.account, record.read_only, record.buckets, record.prefixes)
+    if record.objects_only:
+        return pack((41, 3, *plain, *more, True))
     return pack((41, 1, *plain) if more == _PLAIN_ACCESS_KEY else (41, 2, *plain, *more))
 
 
@@ -451,8 +453,8 @@ _PLAIN_ACCESS_KEY: Final = ("", AccountId(""), False, (), ())
 
 
 def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
-    _, _, secret_key, root, enabled, created_ms, *more = unseal_fields(row_key, value, 41, 4, 9)
-    name, account, read_only, buckets, prefixes = more or _PLAIN_ACCESS_KEY
+    _, _, secret_key, root, enabled, created_ms, *more = unseal_fields(row_key, value, 41, 4, 9, 10)
+    name, account, read_only, buckets, prefixes, *objects_only = more or _PLAIN_ACCESS_KEY
     return AccessKeyRecord(
         access_key=AccessKeyId(row_key[PREFIX_BYTES:].decode()),
         secret_key=secret_key,
@@ -464,7 +466,16 @@ def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
         read_only=read_only,
         buckets=tuple(buckets),
         prefixes=tuple(prefixes),
+        objects_only=any(objects_only),
     )
+
+
+def encode_root(access_key: AccessKeyId) -> bytes:
+    return pack((74, 1, access_key))
+
+
+def decode_root(row_key: bytes, value: bytes) -> AccessKeyId:
+    return AccessKeyId(unseal_fields(row_key, value, 74, 1)[2])
 
 
 def encode_account(record: AccountRecord) -> bytes:

@@ -31,7 +31,14 @@ from sos.catalog.fields import (
     tags_from,
     text,
 )
-from sos.catalog.model import Checksum, ChecksumAlgorithm, ObjectLock, UploadId
+from sos.catalog.model import (
+    STANDARD_CLASS,
+    Checksum,
+    ChecksumAlgorithm,
+    ObjectLock,
+    StoredHeaders,
+    UploadId,
+)
 from sos.limits import PARTS_MAX
 from sos.packing import pack
 
@@ -41,7 +48,20 @@ def locked_fields(fields: tuple[object, ...], lock: ObjectLock) -> tuple[object,
     return (33, 1, pack(fields), lock_fields(lock))
 
 
+def classed_fields(fields: tuple[object, ...], storage_class: str) -> tuple[object, ...]:
+    """Wrap a command that creates an object in a storage class other than STANDARD."""
+    return (36, 1, pack(fields), storage_class)
+
+
+def in_standard_class(headers: StoredHeaders) -> StoredHeaders:
+    """The headers as a command encodes them: ``classed_fields`` carries the storage class."""
+    return replace(headers, storage_class=STANDARD_CLASS)
+
+
 def _create_fields(c: CreateUpload) -> tuple[object, ...]:
+    if c.headers.storage_class != STANDARD_CLASS:
+        plain = replace(c, headers=in_standard_class(c.headers))
+        return classed_fields(_create_fields(plain), c.headers.storage_class)
     if c.lock is not None:
         return locked_fields(_create_fields(replace(c, lock=None)), c.lock)
     return (

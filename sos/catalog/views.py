@@ -242,6 +242,20 @@ class RowReader:
         """The access key with this id, also a revoked one."""
         return self._row(keys.access_key_key(access_key), records.decode_access_key)
 
+    def formation(self) -> FormationRecord:
+        """What the cluster was formed with."""
+        body = self._need(keys.FORMATION_KEY, unseal)
+        try:
+            return decode_formation(body)
+        except PackingError as error:
+            raise Corruption(f"{keys.describe(keys.FORMATION_KEY)}: {error}") from error
+
+    def root_key(self) -> AccessKeyRecord:
+        """The current root key, whether or not it has been revoked."""
+        rotated = self._row(keys.ROOT_KEY, records.decode_root)
+        access_key = rotated or self.formation().root_access_key
+        return self._need(keys.access_key_key(access_key), records.decode_access_key)
+
     def account(self, number: str) -> AccountRecord | None:
         """The account with this number (``account_number``); the root account has no record."""
         return self._row(keys.account_key(number), records.decode_account)
@@ -329,14 +343,6 @@ class View(RowReader):
     def sweep_floor(self) -> int:
         """Uncommitted blobs whose id starts below it are swept, and never named any more."""
         return self._state.sweep_floor
-
-    def formation(self) -> FormationRecord:
-        """What the cluster was formed with."""
-        body = self._need(keys.FORMATION_KEY, unseal)
-        try:
-            return decode_formation(body)
-        except PackingError as error:
-            raise Corruption(f"{keys.describe(keys.FORMATION_KEY)}: {error}") from error
 
     # --- lists ------------------------------------------------------------------------------------
     def buckets(self) -> list[BucketRecord]:

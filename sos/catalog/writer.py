@@ -427,6 +427,9 @@ class RowWriter(RowReader):
         self._replace(row_key, records.encode_access_key(record))
         self._access_keys[record.access_key] = record
 
+    def _set_root_key(self, write: writes.SetRootKey) -> None:
+        self._replace(keys.ROOT_KEY, records.encode_root(write.access_key))
+
     def _write_account(self, write: writes.PutAccount) -> None:
         record = write.record
         self._add(keys.account_key(account_number(record.account)), records.encode_account(record))
@@ -451,5 +454,6 @@ class RowWriter(RowReader):
         writes.SetReportSequence: _set_report_sequence,
         writes.SetSweepFloor: _set_sweep_floor,
         writes.PutAccessKey: _write_access_key,
+        writes.SetRootKey: _set_root_key,
         writes.PutAccount: _write_account,
     }

@@ -68,7 +68,7 @@ def render_attributes(
     if "ObjectParts" in wanted and record.part_count:
         elements.append(_render_parts(record, parts, after, max_parts))
     if "StorageClass" in wanted:
-        elements.append(element("StorageClass", "STANDARD"))
+        elements.append(element("StorageClass", record.headers.storage_class))
     if "ObjectSize" in wanted:
         elements.append(element("ObjectSize", str(record.size_bytes)))
     return document("GetObjectAttributesResponse", *elements)

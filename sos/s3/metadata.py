@@ -12,12 +12,13 @@ from email.errors import HeaderParseError
 from email.header import decode_header
 from typing import Final
 
-from sos.catalog.model import StoredHeaders
+from sos.catalog.model import STANDARD_CLASS, StoredHeaders
 from sos.limits import METADATA_BYTES_MAX
-from sos.s3.errors import MetadataTooLarge
+from sos.s3.errors import InvalidStorageClass, MetadataTooLarge
 from sos.s3.head import PLAIN_NAMES
 
 META_PREFIX: Final = "x-amz-meta-"
+STORAGE_CLASS_HEADER: Final = "x-amz-storage-class"
 DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 
 _ENCODED_WORD: Final = re.compile(r"=\?[^?]+\?[BbQq]\?[^?]*\?=", re.ASCII)
@@ -27,13 +28,30 @@ _PLAIN: Final = StoredHeaders()
 SYSTEM_NAMES: Final = frozenset(
     {
         *("content-type", "cache-control", "content-disposition", "content-encoding"),
-        *("content-language", "expires"),
+        *("content-language", "expires", STORAGE_CLASS_HEADER),
     }
+)
+# The classes whose objects can be read at once. SOS has one tier and stores the name as a label.
+_STORAGE_CLASSES: Final = (
+    *(STANDARD_CLASS, "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA"),
+    *("INTELLIGENT_TIERING", "GLACIER_IR"),
 )
 
 
+def parse_storage_class(headers: Mapping[str, str]) -> str:
+    """The storage class that a request asks for. Raises: InvalidStorageClass."""
+    name = headers.get(STORAGE_CLASS_HEADER) or STANDARD_CLASS
+    if name not in _STORAGE_CLASSES:
+        raise InvalidStorageClass(
+            name,
+            message="The storage class you specified is not valid. SOS has no archive tier and"
+            f" accepts these classes: {', '.join(_STORAGE_CLASSES)}.",
+        )
+    return name
+
+
 def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
-    """What of ``headers`` is stored. Raises: MetadataTooLarge."""
+    """What of ``headers`` is stored. Raises: MetadataTooLarge, InvalidStorageClass."""
     user = _parse_user_metadata(headers)
     if not user and SYSTEM_NAMES.isdisjoint(headers):
         return _PLAIN
@@ -46,6 +64,7 @@ def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
         content_language=headers.get("content-language"),
         expires=headers.get("expires"),
         user=user,
+        storage_class=parse_storage_class(headers),
     )
 
 

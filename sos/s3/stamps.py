@@ -19,6 +19,7 @@ from sos.catalog.commands import (
     RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
+    RotateRootKey,
 )
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def stamped(command: Command, stamp: Stamp) -> Command:
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
             return command
-        case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire():
+        case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=stamp.acl)

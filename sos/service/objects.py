@@ -333,6 +333,7 @@ class ObjectService(ObjectReader):
                 changes_something=request.changes_something,
                 tags=request.tags,
                 new=new,
+                storage_class=request.storage_class,
                 lock=request.lock,
             )
         )

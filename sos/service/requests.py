@@ -5,7 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from sos.catalog.model import ALWAYS, SOURCE_ALWAYS, CopySourceCondition, WriteCondition
+from sos.catalog.model import (
+    ALWAYS,
+    SOURCE_ALWAYS,
+    STANDARD_CLASS,
+    CopySourceCondition,
+    WriteCondition,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
@@ -59,6 +65,7 @@ class CopyRequest:
     algorithm: ChecksumAlgorithm | None = None
     tags: tuple[tuple[str, str], ...] | None = None  # None: the source's
     lock: ObjectLock | None = None  # never the source's
+    storage_class: str = STANDARD_CLASS  # never the source's
 
 
 class CreateUploadRequest(NamedTuple):

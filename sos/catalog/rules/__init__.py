@@ -35,6 +35,7 @@ from sos.catalog.commands import (
     RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
+    RotateRootKey,
     SetVersioning,
     UploadPart,
 )
@@ -50,6 +51,7 @@ from sos.catalog.rules.key import (
     decide_create_access_key,
     decide_create_account,
     decide_revoke_access_key,
+    decide_rotate_root_key,
 )
 from sos.catalog.rules.object import (
     decide_copy_object,
@@ -84,6 +86,7 @@ _RULES: Final[dict[type, Callable[[CatalogView, Any, Position], Decision]]] = {
     CreateAccessKey: decide_create_access_key,
     CreateAccount: decide_create_account,
     RevokeAccessKey: decide_revoke_access_key,
+    RotateRootKey: decide_rotate_root_key,
     Expire: decide_expire,
     SetVersioning: decide_set_versioning,
     PutBucketSetting: decide_put_bucket_setting,

@@ -15,6 +15,7 @@ from sos.catalog.commands import (
     Position,
     PutObject,
     RevokeAccessKey,
+    RotateRootKey,
 )
 from sos.catalog.model import (
     ANONYMOUS,
@@ -28,7 +29,7 @@ from sos.catalog.model import (
     ObjectRecord,
     account_number,
 )
-from sos.catalog.rules.view import CatalogView, Decision, PutAccessKey, PutAccount
+from sos.catalog.rules.view import CatalogView, Decision, PutAccessKey, PutAccount, SetRootKey
 
 
 def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
@@ -89,8 +90,31 @@ def decide_create_access_key(
         buckets=command.buckets,
         prefixes=command.prefixes,
         account=command.account,
+        objects_only=command.objects_only,
     )
     return Decision(Done(existed=False), [PutAccessKey(record)])
+
+
+def decide_rotate_root_key(
+    view: CatalogView, command: RotateRootKey, position: Position
+) -> Decision:
+    """Replace the root key. Of two concurrent rotations only the first succeeds."""
+    former = view.root_key()
+    if former.access_key != command.replaces:
+        return Decision(Rejection.ACCESS_CHANGED)
+    if view.access_key(command.access_key) is not None:
+        return Decision(Rejection.ACCESS_KEY_EXISTS)
+    record = AccessKeyRecord(
+        access_key=command.access_key,
+        secret_key=command.secret_key,
+        root=True,
+        enabled=True,
+        created_ms=command.created_ms,
+    )
+    revoked = replace(former, enabled=False)
+    return Decision(
+        Done(), [PutAccessKey(revoked), PutAccessKey(record), SetRootKey(record.access_key)]
+    )
 
 
 def decide_revoke_access_key(

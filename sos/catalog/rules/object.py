@@ -104,6 +104,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     bytes_of_copy = _bytes_of_copy(view, command, source, change)
     if isinstance(bytes_of_copy, Rejection):
         return Decision(bytes_of_copy)
+    headers = source.headers if command.headers is None else command.headers
     record = ObjectRecord(
         blob=bytes_of_copy.blob,
         inline=bytes_of_copy.inline,
@@ -112,7 +113,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         md5=bytes_of_copy.md5,
         modified_ms=command.modified_ms,
         checksum=source.checksum if command.checksum is None else command.checksum,
-        headers=source.headers if command.headers is None else command.headers,
+        headers=replace(headers, storage_class=command.storage_class),
         commit_index=position.index,
         tags=source.tags if command.tags is None else command.tags,
         acl=command.acl,

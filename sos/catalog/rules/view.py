@@ -92,6 +92,10 @@ class CatalogView(Protocol):
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None: ...
 
+    def root_key(self) -> AccessKeyRecord:
+        """The current root key, whether or not it has been revoked."""
+        ...
+
     def account(self, number: str) -> AccountRecord | None: ...
 
     def members(self) -> tuple[Member, ...]:
@@ -287,6 +291,11 @@ class PutAccessKey:
 
 
 @value(kw_only=False)
+class SetRootKey:
+    access_key: AccessKeyId
+
+
+@value(kw_only=False)
 class PutAccount:
     """A new account."""
 
@@ -321,6 +330,7 @@ Write = (
     | SetReportSequence
     | SetSweepFloor
     | PutAccessKey
+    | SetRootKey
     | PutAccount
 )
 

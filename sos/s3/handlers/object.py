@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.answers import Deleted, DeletedMany, Done, Rejection
-from sos.catalog.model import ObjectLock, Stored, StoredHeaders
+from sos.catalog.model import STANDARD_CLASS, ObjectLock, Stored, StoredHeaders
 from sos.errors import Corruption
 from sos.s3.admission import current_admission
 from sos.s3.attributes import render_attributes
@@ -19,7 +19,7 @@ from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.lifecycle import expiration_headers
 from sos.s3.locks import lock_headers
-from sos.s3.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX
+from sos.s3.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
 from sos.s3.policy_context import context_of_tags
 from sos.s3.refusals import Subject, s3_error_for
 from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging, render_tagging
@@ -456,6 +456,8 @@ def _stored_headers(
         ):
             if value is not None:
                 headers.append((name, value))
+        if stored.storage_class != STANDARD_CLASS:
+            headers.append((STORAGE_CLASS_HEADER, stored.storage_class))
         headers += [(META_PREFIX + name, value) for name, value in stored.user]
     if overrides:
         replaced = {name for name, _ in overrides}
