@@ -10,9 +10,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final, NamedTuple
 
-from sos.s3.errors import (
-    MalformedXML,
-)
+from sos.s3.errors import AccessControlListNotSupported, AccessDenied, MalformedXML
 from sos.s3.xml import document, element, local_name, parse_document
 
 REMOVED: Final = b""
@@ -43,6 +41,31 @@ _FLAGS: Final = (
     "BlockPublicPolicy",
     "RestrictPublicBuckets",
 )
+
+
+# --- refusals -------------------------------------------------------------------------------------
+# These texts describe a bucket's configuration: use them only after the request is authorized.
+OPEN_NEW_BUCKETS_HINT: Final = (
+    "Nodes started with --s3-new-bucket-acl open or --s3-compat minio create buckets with ACLs"
+    " enabled and without a public access block."
+)
+
+
+def public_access_blocked(what: str, flag: str) -> AccessDenied:
+    """The refusal of a public policy or ACL (``what``) by ``flag`` of the public access block."""
+    return AccessDenied(
+        message=f"Access Denied: the {what} is public, and the bucket's public access block has"
+        f" {flag} set. Remove the block with DeletePublicAccessBlock. {OPEN_NEW_BUCKETS_HINT}"
+    )
+
+
+def acls_disabled() -> AccessControlListNotSupported:
+    """The refusal of an ACL by a bucket whose ownership is ``BucketOwnerEnforced``."""
+    return AccessControlListNotSupported(
+        message="The bucket does not allow ACLs. Enable them with PutBucketOwnershipControls"
+        " (ObjectWriter); a public ACL also needs DeletePublicAccessBlock."
+        f" {OPEN_NEW_BUCKETS_HINT}"
+    )
 
 
 # --- as they are stored ---------------------------------------------------------------------------

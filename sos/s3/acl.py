@@ -251,7 +251,7 @@ def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> s
     try:
         top = parse_document(data, "AccessControlPolicy")
     except MalformedXML as error:
-        raise MalformedACLError from error
+        raise MalformedACLError(message=error.message) from error
     listed = [node for node in top if local_name(node) == "AccessControlList"]
     owners = [
         (child.text or "").strip()
@@ -263,7 +263,10 @@ def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> s
     if len(listed) != 1 or len(owners) != 1 or len(listed[0]) > _GRANTS_MAX:
         raise MalformedACLError
     if owners[0] != owner_id:
-        raise AccessDenied  # an ACL gives nothing away
+        raise AccessDenied(
+            message="Access Denied: an ACL cannot change the owner. Send the Owner that"
+            " GetBucketAcl or GetObjectAcl returns."
+        )
     grants = [_parse_grant(node) for node in listed[0]]
     return simplified(_stored(grants), owner_id=owner_id, bucket_owner_id=bucket_owner_id)
 

@@ -23,6 +23,12 @@ RULES_MAX: Final = 100
 _METHODS: Final = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
 _NAMES_MAX: Final = 256  # of headers in one preflight: each is held against every rule
 _ID_CHARS_MAX: Final = 255
+# "*" exposes every header, except to a request with credentials (Fetch standard, CORS protocol).
+_EXPOSED: Final = (
+    *("Accept-Ranges", "Content-Disposition", "Content-Encoding", "Content-Range", "Date", "ETag"),
+    *("Location", "Retry-After", "x-amz-bucket-region", "x-amz-delete-marker", "x-amz-request-id"),
+    *("x-amz-version-id", "*"),
+)
 _VARY: Final = (
     "Vary",
     "Origin, Access-Control-Request-Headers, Access-Control-Request-Method",
@@ -141,6 +147,16 @@ def unpack_cors(data: bytes) -> tuple[CorsRule, ...]:
 
 
 # --- what browsers are told -------------------------------------------------------------------------
+def allow_all_rule(origin: str) -> CorsRule:
+    """The rule that MinIO mode applies to a request from ``origin`` if the bucket has no rules.
+
+    It names the origin instead of ``*``, which browsers reject for requests with credentials.
+    """
+    return CorsRule(
+        origins=(origin,), methods=tuple(sorted(_METHODS)), headers=("*",), exposed=_EXPOSED
+    )
+
+
 def preflight_headers(
     rules: Sequence[CorsRule], *, origin: str, method: str, requested: str
 ) -> Headers | None:

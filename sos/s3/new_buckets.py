@@ -5,10 +5,10 @@ Source: s3.md 1.1.2, 1.3 (S3 API: CreateBucket).
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.model import BucketSetting
-from sos.s3.access_settings import REMOVED, Ownership, ownership_of
+from sos.s3.access_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
 from sos.s3.acl import OF_BUCKET_OWNER, is_public
 from sos.s3.errors import (
     FeatureNotImplemented,
@@ -20,6 +20,14 @@ from sos.s3.errors import (
 from sos.s3.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes
 from sos.s3.xml import local_name, parse_document
 
+if TYPE_CHECKING:
+    from sos.s3.target import S3Settings
+
+_ANY_REGION_HINT: Final = "Nodes started with --s3-any-region true accept every constraint."
+_NEEDS_OWNERSHIP: Final = (
+    f"{InvalidBucketAclWithObjectOwnership.default_message}."
+    " Send x-amz-object-ownership: ObjectWriter."
+)
 _DIRECTORY_BUCKETS: Final = frozenset({"Location", "Bucket"})
 
 
@@ -46,21 +54,29 @@ def parse_create_bucket(data: bytes) -> BucketConfiguration:
     return found
 
 
-def check_location(constraint: str | None, region: str) -> None:
-    """Judge a CreateBucket's LocationConstraint (s3.md 1.1.2); ``None`` or empty: there was none.
+def check_location(constraint: str | None, settings: S3Settings) -> None:
+    """Check a CreateBucket's LocationConstraint; ``None`` or empty means that there was none.
 
+    The constraint is not stored: every bucket is in the cluster's region.
     Raises: InvalidLocationConstraint, IllegalLocationConstraintException.
     """
+    region = settings.region
+    if settings.any_region or (settings.minio_compat and constraint in (None, "", region)):
+        return
     if region == "us-east-1":
         if constraint:
-            raise InvalidLocationConstraint(constraint)
+            raise InvalidLocationConstraint(
+                constraint,
+                message="The specified location-constraint is not valid. Send none for us-east-1."
+                f" {_ANY_REGION_HINT}",
+            )
         return
     if constraint == "EU":
         constraint = "eu-west-1"
     if constraint != region:
         raise IllegalLocationConstraintException(
-            message=f"The {constraint or 'unspecified'} location constraint is incompatible for the region specific"
-            " endpoint this request was sent to."
+            message=f"The {constraint or 'unspecified'} location constraint is incompatible for the"
+            f" region specific endpoint this request was sent to. Send {region}. {_ANY_REGION_HINT}"
         )
 
 
@@ -76,11 +92,17 @@ def first_settings(
     owners = Ownership(ownership) if ownership else default
     has_acl = acl not in OF_BUCKET_OWNER
     if has_acl and ownership and owners is Ownership.ENFORCED:
-        raise InvalidBucketAclWithObjectOwnership
+        raise InvalidBucketAclWithObjectOwnership(message=_NEEDS_OWNERSHIP)
     if is_public(acl) and not is_open:
-        raise InvalidBucketAclWithBlockPublicAccessError
+        raise InvalidBucketAclWithBlockPublicAccessError(
+            message=f"{InvalidBucketAclWithBlockPublicAccessError.default_message}. Create the"
+            " bucket with x-amz-object-ownership: ObjectWriter and no ACL, then call"
+            f" DeletePublicAccessBlock and PutBucketAcl. {OPEN_NEW_BUCKETS_HINT}"
+        )
     if has_acl and owners is Ownership.ENFORCED:
-        raise InvalidBucketAclWithObjectOwnership
+        raise InvalidBucketAclWithObjectOwnership(
+            message=f"{_NEEDS_OWNERSHIP} {OPEN_NEW_BUCKETS_HINT}"
+        )
     settings = []
     if owners is not Ownership.ENFORCED:
         settings.append((BucketSetting.OWNERSHIP, owners.value.encode()))

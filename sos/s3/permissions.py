@@ -11,7 +11,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
 from sos.errors import NotAllowed
-from sos.s3.access_settings import Ownership, PublicAccessBlock
+from sos.s3.access_settings import (
+    Ownership,
+    PublicAccessBlock,
+    acls_disabled,
+    public_access_blocked,
+)
 from sos.s3.acl import (
     BUCKET_OWNER,
     EVERYBODY,
@@ -23,7 +28,7 @@ from sos.s3.acl import (
     is_public,
 )
 from sos.s3.actions import OF_POLICY, Want
-from sos.s3.errors import AccessControlListNotSupported, AccessDenied, MethodNotAllowed
+from sos.s3.errors import AccessDenied, MethodNotAllowed
 from sos.s3.policy import Effect, Policy, Question
 
 if TYPE_CHECKING:
@@ -126,7 +131,19 @@ def refusal_of(
     """What one is told who may not. A policy grants nobody else the policy itself: that is a 405 (S3 API: PutBucketPolicy)."""
     if want.action in OF_POLICY and _effect(who, rules, want, context) is Effect.ALLOW:
         return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
-    return AccessDenied()
+    if who.account != rules.owner:
+        return AccessDenied()  # the cause would reveal the bucket's configuration
+    if is_denied(who, rules, want, context):
+        return AccessDenied(
+            message="Access Denied: the bucket policy denies this request. Change the policy with"
+            " PutBucketPolicy or DeleteBucketPolicy."
+        )
+    # The same text for a missing key, so that the message does not reveal whether a key exists.
+    return AccessDenied(
+        message="Access Denied: the object belongs to another account, or the bucket policy denies"
+        " s3:ListBucket. PutBucketOwnershipControls (BucketOwnerEnforced) gives the bucket's owner"
+        " every object."
+    )
 
 
 def is_denied(who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str]) -> bool:
@@ -170,9 +187,9 @@ def owner_of(record: ObjectRecord | ListedObject, rules: BucketRules) -> Account
 def check_acl(rules: BucketRules, acl: str) -> None:
     """That a bucket takes this ACL, for itself or for an object. Raises: NotAllowed."""
     if not rules.has_acls and acl not in THAT_HOLD:
-        raise NotAllowed(AccessControlListNotSupported())
+        raise NotAllowed(acls_disabled())
     if rules.block.block_acls and is_public(acl):
-        raise NotAllowed(AccessDenied())
+        raise NotAllowed(public_access_blocked("ACL", "BlockPublicAcls"))
 
 
 def stored_acl(who: Asker, rules: BucketRules, acl: str) -> str:

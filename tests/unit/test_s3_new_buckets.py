@@ -11,6 +11,7 @@ from sos.s3.new_buckets import (
     first_settings,
     parse_create_bucket,
 )
+from sos.s3.target import S3Settings
 from sos.s3.xml import NAMESPACE
 from tests.unit.s3_support import refusal
 
@@ -48,10 +49,10 @@ def test_create_bucket_document() -> None:
 def test_location_constraints(constraint: str | None, region: str, code: str) -> None:
     """1.1.2, row by row."""
     if code:
-        error = refusal(check_location, constraint, region)
+        error = refusal(check_location, constraint, S3Settings(region=region))
         assert (error.status, error.code) == (400, code)
     else:
-        check_location(constraint, region)
+        check_location(constraint, S3Settings(region=region))
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,13 @@ from sos.catalog.model import BucketSetting, Stored
 from sos.s3.acl import OF_BUCKET_OWNER, parse_acl_document, render_acl, simplified
 from sos.s3.admission import current_admission
 from sos.s3.body import read_document
+from sos.s3.display_names import with_display_names
 from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.handlers.versions import Versions
 from sos.s3.policy import parse_bucket_policy
+from sos.s3.target import S3Settings
 from sos.s3.xml import document, element
 
 if TYPE_CHECKING:
@@ -36,11 +38,17 @@ class AclHandlers:
     """Get and put of ACLs."""
 
     def __init__(
-        self, buckets: BucketService, objects: ObjectService, owners: OwnerCheck, cluster: Cluster
+        self,
+        buckets: BucketService,
+        objects: ObjectService,
+        owners: OwnerCheck,
+        cluster: Cluster,
+        settings: S3Settings | None = None,
     ) -> None:
         self._buckets = buckets
         self._objects = objects
         self._owners = owners
+        self._settings = settings or S3Settings()
         self._versions = Versions(objects, cluster)
 
     # --- buckets --------------------------------------------------------------------------------
@@ -49,7 +57,8 @@ class AclHandlers:
         stored = await self._find(exchange, operation.bucket, BucketSetting.ACL, operation)
         owner_id = current_admission().owner_id()
         acl = (stored or b"").decode()
-        return xml_response(render_acl(acl, owner_id=owner_id, bucket_owner_id=owner_id))
+        document = render_acl(acl, owner_id=owner_id, bucket_owner_id=owner_id)
+        return xml_response(with_display_names(document, self._settings))
 
     async def put_bucket_acl(self, exchange: Exchange, operation: PutBucketAcl) -> Response:
         """PutBucketAcl (S3 API). 200, in force on every node."""
@@ -106,7 +115,7 @@ class AclHandlers:
             owner_id=admission.owner_id(found.record),
             bucket_owner_id=admission.owner_id(),
         )
-        return xml_response(document)
+        return xml_response(with_display_names(document, self._settings))
 
     async def put_object_acl(self, exchange: Exchange, operation: PutObjectAcl) -> Response:
         """PutObjectAcl (S3 API). 200; the object stays the version it is."""

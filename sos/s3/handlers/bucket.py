@@ -68,7 +68,7 @@ class BucketHandlers:
         self._owners = owners
         self._cluster = cluster
         self._region = settings.region
-        self._opens_new_buckets = settings.opens_new_buckets
+        self._settings = settings
 
     async def create_bucket(self, exchange: Exchange, operation: CreateBucket) -> Response:
         """CreateBucket (S3 API). 200 with Location; again by the owner: 200 in us-east-1, else 409.
@@ -78,10 +78,12 @@ class BucketHandlers:
         asked = BucketConfiguration()
         if operation.body is not None:
             asked = parse_create_bucket(await read_document(exchange, operation.body))
-        check_location(asked.constraint, self._region)
+        check_location(asked.constraint, self._settings)
         bucket = operation.bucket
         acl = await self._first_acl(exchange, operation.acl)
-        settings = first_settings(acl, operation.ownership, is_open=self._opens_new_buckets)
+        settings = first_settings(
+            acl, operation.ownership, is_open=self._settings.opens_new_buckets
+        )
         if operation.has_lock:
             settings += ((BucketSetting.OBJECT_LOCK, pack_retention(None)),)
         if asked.tags:

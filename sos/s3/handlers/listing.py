@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from sos.catalog.answers import Rejection, VersionPosition
 from sos.catalog.model import NULL_VERSION
 from sos.s3.admission import current_admission
+from sos.s3.display_names import with_display_names
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.listing import ListPosition, list_position, page_buckets, seal_token
@@ -57,8 +58,10 @@ class ListingHandlers:
             for record in records
             if record.owner == exchange.key.account and (not limits or record.name in limits)
         ]
-        region = operation.bucket_region
-        if region is not None and region != self._settings.region:
+        region = self._settings.region
+        if self._settings.any_region:  # every region name is an alias of this cluster
+            region = operation.bucket_region or region
+        elif operation.bucket_region not in (None, region):
             records = []
         facts = self._cluster.facts
         page = page_buckets(
@@ -68,12 +71,12 @@ class ListingHandlers:
             token=operation.continuation_token,
             max_buckets=operation.max_buckets,
         )
-        return xml_response(
+        return self._response(
             render_list_buckets(
                 operation,
                 page,
                 owner_id=self._cluster.canonical_id(exchange.key.account),
-                region=self._settings.region,
+                region=region,
             )
         )
 
@@ -91,7 +94,7 @@ class ListingHandlers:
         if page.truncated and page.last is not None:
             token = seal_token(facts.token_secret, page.last, is_inside=page.ends_early)
         admission = current_admission()
-        return xml_response(
+        return self._response(
             render_list_objects_v2(
                 operation,
                 page,
@@ -106,7 +109,7 @@ class ListingHandlers:
         """ListObjects (S3 API), version 1."""
         page = await self._page(exchange, operation, operation.list, ListPosition(operation.marker))
         admission = current_admission()
-        return xml_response(
+        return self._response(
             render_list_objects(
                 operation,
                 page,
@@ -133,7 +136,7 @@ class ListingHandlers:
         if isinstance(page, Rejection):
             raise rejected(page, exchange, operation.bucket)
         admission = current_admission()
-        return xml_response(
+        return self._response(
             render_list_versions(
                 operation,
                 page,
@@ -143,6 +146,9 @@ class ListingHandlers:
                 next_id=self._next_id(page),
             )
         )
+
+    def _response(self, document: bytes, headers: list[tuple[str, str]] | None = None) -> Response:
+        return xml_response(with_display_names(document, self._settings), headers)
 
     def _position(self, operation: ListObjectVersions) -> VersionPosition | None:
         """Raises: InvalidArgument."""

@@ -18,12 +18,15 @@ from sos.s3.access_settings import (
     Ownership,
     parse_block,
     parse_ownership,
+    public_access_blocked,
     render_block,
     render_ownership,
 )
 from sos.s3.admission import current_admission
 from sos.s3.body import read_document
 from sos.s3.cors import (
+    CorsRule,
+    allow_all_rule,
     pack_cors,
     parse_cors,
     preflight_headers,
@@ -32,7 +35,6 @@ from sos.s3.cors import (
     unpack_cors,
 )
 from sos.s3.errors import (
-    AccessDenied,
     AccessForbidden,
     InvalidBucketAclWithObjectOwnership,
     MalformedPolicy,
@@ -57,6 +59,7 @@ from sos.s3.lifecycle import (
 from sos.s3.locks import parse_lock_configuration, render_lock_configuration
 from sos.s3.policy import parse_bucket_policy
 from sos.s3.tagging import BUCKET_TAGS_MAX, pack_tags, parse_tagging, render_tagging, unpack_tags
+from sos.s3.target import S3Settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -73,6 +76,14 @@ if TYPE_CHECKING:
     from sos.s3.permissions import Asker, BucketRules
     from sos.s3.target import Target
     from sos.service.buckets import BucketService
+
+_CORS_REFUSED: Final = (
+    "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"
+    " Access-Control-Request-Method and Access-Control-Request-Headers. Add one with PutBucketCors."
+)
+_MINIO_CORS_HINT: Final = (
+    " Nodes started with --s3-compat minio allow every origin on buckets without CORS rules."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,7 +119,7 @@ def _may_be_public(policy: bytes, bucket: str) -> Check:
 
     def check(_: Asker, rules: BucketRules) -> None:
         if is_public and rules.block.block_policy:
-            raise NotAllowed(AccessDenied())
+            raise NotAllowed(public_access_blocked("policy", "BlockPublicPolicy"))
 
     return check
 
@@ -118,7 +129,11 @@ def _needs_no_acl(stored: bytes, _: str) -> Check:
 
     def check(_: Asker, rules: BucketRules) -> None:
         if stored == Ownership.ENFORCED.value.encode() and rules.acl:
-            raise NotAllowed(InvalidBucketAclWithObjectOwnership())
+            message = (
+                f"{InvalidBucketAclWithObjectOwnership.default_message}."
+                " Make the bucket's ACL private with PutBucketAcl first."
+            )
+            raise NotAllowed(InvalidBucketAclWithObjectOwnership(message=message))
 
     return check
 
@@ -181,9 +196,12 @@ _FORMS: Final = {
 class SettingHandlers:
     """Put, get and delete of configuration documents; and what the CORS one makes of requests."""
 
-    def __init__(self, buckets: BucketService, owners: OwnerCheck) -> None:
+    def __init__(
+        self, buckets: BucketService, owners: OwnerCheck, settings: S3Settings | None = None
+    ) -> None:
         self._buckets = buckets
         self._owners = owners
+        self._settings = settings or S3Settings()
 
     async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
         """The document as it is in force. Raises: the 404 of its kind."""
@@ -246,30 +264,26 @@ class SettingHandlers:
     async def preflight(self, head: RequestHead, target: Target) -> Response:
         """OPTIONS (UG: cors). Raises: AccessForbidden, if no rule matches; Unavailable."""
         method = head.headers.get("access-control-request-method", "")
-        stored = await self._buckets.find_setting_of(target.bucket, BucketSetting.CORS)
-        headers = None
-        if stored is not None:
-            headers = preflight_headers(
-                unpack_cors(stored),
-                origin=head.headers["origin"],
-                method=method,
-                requested=head.headers.get("access-control-request-headers", ""),
-            )
+        headers = preflight_headers(
+            await self._cors_rules(head, target),
+            origin=head.headers["origin"],
+            method=method,
+            requested=head.headers.get("access-control-request-headers", ""),
+        )
         if headers is None:
-            raise AccessForbidden(
-                method,
-                target.resource.value,
-                message="CORSResponse: This CORS request is not allowed. This is usually because the evalution of"
-                " Origin, request method / Access-Control-Request-Method or Access-Control-Request-Headers are not"
-                " whitelisted by the resource's CORS spec.",
-            )
+            # Preflights are anonymous: the text must not depend on the bucket or its rules.
+            hint = "" if self._settings.minio_compat else _MINIO_CORS_HINT
+            raise AccessForbidden(method, target.resource.value, message=_CORS_REFUSED + hint)
         return Response(headers=headers)
 
     async def cors_headers(self, head: RequestHead, target: Target) -> list[tuple[str, str]]:
         """What the answer to a request with an ``Origin`` carries. Raises: Unavailable."""
+        rules = await self._cors_rules(head, target)
+        return response_headers(rules, origin=head.headers["origin"], method=head.method)
+
+    async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
+        """The bucket's own rules. Without any, MinIO mode allows the request's origin."""
         stored = await self._buckets.find_setting_of(target.bucket, BucketSetting.CORS)
-        if stored is None:
-            return []
-        return response_headers(
-            unpack_cors(stored), origin=head.headers["origin"], method=head.method
-        )
+        if stored is not None:
+            return unpack_cors(stored)
+        return (allow_all_rule(head.headers["origin"]),) if self._settings.minio_compat else ()
