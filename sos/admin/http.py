@@ -6,6 +6,7 @@ Not aiohttp: importing it costs a core 0.3 s of CPU at its start and 15 MiB for 
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
@@ -27,6 +28,8 @@ _APART_S: Final = 0.004  # two requests, of whomever: Raft shares this loop
 _SHARED_APART_S: Final = 0.02  # two answers for one path: a status costs a round of Raft
 _CONNECTIONS_MAX: Final = 64
 _CONNECTIONS_SHARE: Final = 8  # of the core's descriptors
+_ABSOLUTE_FORM: Final = re.compile(r"(?i:https?)://[^/?]+(.*)")  # RFC 9112 3.2.2
+_SINGLE_HEADERS: Final = ("host", "content-length")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +40,7 @@ class Request:
     path: str
     headers: dict[str, str]
     body: bytes
+    client: str = ""  # the peer's IP address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,7 +151,7 @@ class HttpServer:
         is_open = True
         while is_open:
             try:
-                request = await _read_request(reader)
+                request = await _read_request(reader, client.host)
             except BadRequest as error:
                 is_open = False
                 writer.write(_encode(Response(status=error.status, body=b""), is_open=False))
@@ -198,7 +202,7 @@ class HttpServer:
             self._next_turn_s = loop.time() + _APART_S
 
 
-async def _read_request(reader: asyncio.StreamReader) -> Request:
+async def _read_request(reader: asyncio.StreamReader, client: str) -> Request:
     """The next request. Raises: BadRequest, IncompleteReadError, TimeoutError."""
     async with asyncio.timeout(_IDLE_S_MAX):
         try:
@@ -215,7 +219,7 @@ async def _read_request(reader: asyncio.StreamReader) -> Request:
         raise BadRequest(413)
     async with asyncio.timeout(_REQUEST_S_MAX):
         body = await reader.readexactly(int(length))
-    return Request(method=method, path=path, headers=headers, body=body)
+    return Request(method=method, path=path, headers=headers, body=body, client=client)
 
 
 def _parse_head(head: bytes) -> tuple[str, str, dict[str, str]]:
@@ -227,14 +231,21 @@ def _parse_head(head: bytes) -> tuple[str, str, dict[str, str]]:
         method, target, version = lines[0].split(" ")
     except ValueError as error:
         raise BadRequest(400) from error
+    if absolute := _ABSOLUTE_FORM.fullmatch(target):
+        target = "/" + absolute[1].removeprefix("/")
     if version not in ("HTTP/1.1", "HTTP/1.0") or not target.startswith("/"):
         raise BadRequest(400)
     headers: dict[str, str] = {}
     for line in lines[1:]:
         name, colon, value = line.partition(":")
-        if not colon or not name or name != name.strip() or name.lower() in headers:
+        if not colon or not name or name != name.strip():
             raise BadRequest(400)
-        headers[name.lower()] = value.strip()
+        name, value = name.lower(), value.strip()
+        if name in headers:
+            if name in _SINGLE_HEADERS or name.startswith("x-sos-"):
+                raise BadRequest(400)
+            value = f"{headers[name]}, {value}"  # RFC 9110 5.3
+        headers[name] = value
     if version == "HTTP/1.0":
         headers["connection"] = "close"
     return method, target.partition("?")[0], headers
