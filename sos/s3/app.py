@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final, Protocol
 
-from sos.catalog.model import AccessKeyId
+from sos.catalog.model import ANONYMOUS, AccessKeyId
 from sos.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.s3.dates import format_http_date
@@ -27,6 +27,7 @@ from sos.s3.exchange import XML, Exchange, RequestIds, Response
 from sos.s3.head import parse_head, printable
 from sos.s3.refusals import unavailable_error
 from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
+from sos.s3.request_log import RequestRecord
 from sos.s3.sending import AnswerSender
 from sos.s3.target import Kind, host_bucket, may_name_bucket, parse_target
 from sos.s3.wire import render_head
@@ -53,7 +54,6 @@ _TLS_BYTES_MAX: Final = 2 * MIB
 # A refused HEAD has no document to name the region (S3 API: HeadBucket).
 _ABOUT_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
-_LOGGED_CHARS_MAX: Final = 1200  # a bucket and a key fit; a stranger may send 16 KiB
 
 
 class S3App:
@@ -114,26 +114,39 @@ class S3App:
         request_id = self._ids.next()
         with request_context(request_id):
             started = time.perf_counter()
-            seen = _Seen()
+            record = RequestRecord(connection)
+            body_start: int | None = None  # in the bytes written to the connection
             SERVED_INDEX.set(0)
             ADMISSION.set(None)  # of the request before, on this connection
             try:
-                response = await self._respond(wire, body, connection, request_id, seen)
-                if seen.cors and wire.method != "OPTIONS":
-                    response = response._replace(headers=[*response.headers, *seen.cors])
-                await self._send(response, wire.method, request_id, connection)
+                response = await self._respond(wire, body, connection, request_id, record)
+                if record.cors and wire.method != "OPTIONS":
+                    response = response._replace(headers=[*response.headers, *record.cors])
+                head = self._render(response, request_id, closes=connection.answer_closes())
+                body_start = connection.written_bytes + len(head)
+                await self._send(head, response, wire.method, connection)
                 status = response.status
             except ClientGone:
                 status = 499  # for the log alone: nobody is left to be answered
             except (Corruption, Unavailable) as error:
-                log.warning("s3.stream.cut", resource=seen.resource, reason=str(error))
-                status = 500
+                log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
+                status, record.error_code = 500, InternalError.code
                 connection.abort()  # the head is out already: only a cut is honest
             except Exception as error:  # noqa: BLE001 - the last line of defence: our bug, told as 500
-                log.error("s3.request.failed", error=repr(error), operation=seen.operation)
-                status = 500
+                log.error("s3.request.failed", error=repr(error), operation=record.operation)
+                status, record.error_code = 500, InternalError.code
                 connection.abort()
-            self._record(seen, wire, status, time.perf_counter() - started)
+            seconds = time.perf_counter() - started
+            self._requests.add(1, record.operation, str(status))
+            self._seconds.observe(seconds, record.operation)
+            if log.is_enabled("info"):
+                record.write_log(
+                    wire,
+                    status=status,
+                    seconds=seconds,
+                    received_bytes=body.received_bytes,
+                    sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
+                )
 
     def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
         """Answer what is no request. Never raises."""
@@ -163,11 +176,11 @@ class S3App:
         body: RequestBody,
         connection: Connection,
         request_id: str,
-        seen: _Seen,
+        record: RequestRecord,
     ) -> Response:
         """The answer, whatever happens but a lost client."""
         try:
-            return await self._serve(wire, body, connection, seen)
+            return await self._serve(wire, body, record)
         except S3Error as error:
             refusal = error
         except Unavailable as error:
@@ -176,23 +189,26 @@ class S3App:
         except NotAllowed as error:
             refusal = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
         except OutcomeUnknown as error:
-            log.warning("s3.request.unknown", operation=seen.operation, reason=str(error))
+            log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
             refusal = InternalError()
         except Corruption as error:
-            log.error("s3.object.damaged", resource=seen.resource, reason=str(error))
+            log.error("s3.object.damaged", resource=record.resource, reason=str(error))
             refusal = InternalError()
         except ClientGone:
             raise
         except MemoryError:
-            log.error("s3.request.memory", operation=seen.operation)
+            log.error("s3.request.memory", operation=record.operation)
             # of a read it is certain that it changed nothing
             refusal = SlowDown() if wire.method in ("GET", "HEAD") else InternalError()
         except Exception as error:  # noqa: BLE001 - our bug: the client gets a 500 with the request id
-            log.error("s3.request.bug", error=repr(error), operation=seen.operation, exc_info=True)
+            log.error(
+                "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
+            )
             refusal = InternalError()
+        record.error_code = refusal.code
         if refusal.close:
             connection.close_after_answer()
-        response = self._error_response(refusal, seen.resource, request_id)
+        response = self._error_response(refusal, record.resource, request_id)
         if wire.method == "HEAD" and refusal.status in _ABOUT_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
@@ -200,16 +216,14 @@ class S3App:
         del refusal
         return response
 
-    async def _serve(
-        self, wire: WireHead, body: RequestBody, connection: Connection, seen: _Seen
-    ) -> Response:
-        head = parse_head(wire)
-        seen.resource = printable(head.path)
+    async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
+        head = record.head = parse_head(wire)
+        record.resource = printable(head.path)
         if self._gate is not None and may_name_bucket(host := head.headers.get("host", "")):
             body.is_held_back = True
             await self._check_host(host)
         target = parse_target(head, self._settings)
-        seen.see(target)
+        record.operation, record.bucket, record.key = target.kind.value, target.bucket, target.key
         if self._gate is None or self._dispatch is None:
             # Ends the connection: behind a balancer the next attempt may reach a node that serves.
             raise ServiceUnavailable(
@@ -217,12 +231,12 @@ class S3App:
             )
         body.is_held_back = True  # until it has its room
         if "origin" in head.headers and self._cors is not None:
-            seen.cors = await self._cors.cors_headers(head, target)
+            record.cors = await self._cors.cors_headers(head, target)
             if target.kind is Kind.PREFLIGHT:
                 return await self._cors.preflight(head, target)
         if target.kind is Kind.POST_OBJECT and self._forms is not None:
             # Not counted before it has proved anything: strangers would hold the room by stalling.
-            store = await self._forms.admit(head, target, body, connection)
+            store = await self._forms.admit(head, target, body, record)
             ahead_bytes = self._take_room(body)
             try:
                 return await store()
@@ -231,6 +245,8 @@ class S3App:
         ahead_bytes = self._take_room(body)
         try:
             verified, key = await self._gate.admit(head, target)
+            if verified.access_key != ANONYMOUS:
+                record.note_access_key(verified.access_key, is_verified=True)
             return await self._dispatch(
                 Exchange(
                     head=head,
@@ -239,7 +255,7 @@ class S3App:
                     access_key=AccessKeyId(verified.access_key),
                     key=key,
                     raw_body=body,
-                    client=connection,
+                    client=record,
                     is_memory_short=self._is_memory_short,
                 )
             )
@@ -294,10 +310,9 @@ class S3App:
         return render_head(response.status, headers, own_lines)
 
     async def _send(
-        self, response: Response, method: str, request_id: str, connection: Connection
+        self, head: bytes, response: Response, method: str, connection: Connection
     ) -> None:
         """Write head and body. Raises: ClientGone; whatever the stream raises."""
-        head = self._render(response, request_id, closes=connection.answer_closes())
         stream = response.stream
         if method == "HEAD" or response.status in _BODYLESS:
             connection.write(head)
@@ -323,19 +338,6 @@ class S3App:
             self._date_text = format_http_date(now_s)
         return self._date_text
 
-    def _record(self, seen: _Seen, wire: WireHead, status: int, seconds: float) -> None:
-        self._requests.add(1, seen.operation, str(status))
-        self._seconds.observe(seconds, seen.operation)
-        if log.is_enabled("info"):
-            log.info_soon(
-                "s3.request.done",
-                operation=seen.operation,
-                method=wire.method[:_LOGGED_CHARS_MAX],
-                resource=seen.resource[:_LOGGED_CHARS_MAX],
-                status=status,
-                ms=round(seconds * 1000, 3),
-            )
-
 
 def _tls_ahead_bytes(body: RequestBody) -> int:
     """What TLS may hold of it. A small one counts for nothing: large uploads must not shut it out."""
@@ -359,17 +361,3 @@ class CrossOrigin(Protocol):
     async def cors_headers(
         self, head: RequestHead, target: Target
     ) -> Sequence[tuple[str, str]]: ...
-
-
-class _Seen:
-    """What is known about a request so far, for its log line and its error document."""
-
-    __slots__ = ("cors", "operation", "resource")
-
-    def __init__(self) -> None:
-        self.cors: Sequence[tuple[str, str]] = ()
-        self.operation = "None"
-        self.resource = ""
-
-    def see(self, target: Target) -> None:
-        self.operation = target.kind.value

@@ -64,9 +64,13 @@ class Connection(asyncio.Protocol):
         "_transport",
         "_waiter",
         "_writable",
+        "address",
         "deadline",
         "handler",
         "loop",
+        "scheme",
+        "tls_version",
+        "written_bytes",
     )
 
     def __init__(
@@ -78,6 +82,10 @@ class Connection(asyncio.Protocol):
         self.handler = handler
         self.loop = loop
         self.deadline: float | None = None  # read by the server's sweep
+        self.address = ""  # the peer's IP address; IPv4 also on a dual-stack socket
+        self.scheme = "http"
+        self.tls_version = ""  # as in "1.3"; empty without TLS
+        self.written_bytes = 0
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
         self._task: asyncio.Task[None] | None = None
@@ -97,27 +105,14 @@ class Connection(asyncio.Protocol):
         self._must_close = False
         self._draining = False
 
-    @property
-    def address(self) -> str:
-        """The client's IP address; an IPv4 one as such, also on a socket of both kinds."""
-        peer = None if self._transport is None else self._transport.get_extra_info("peername")
-        return str(peer[0]).removeprefix("::ffff:") if peer else ""
-
-    @property
-    def scheme(self) -> str:
-        """The scheme of this connection: ``http`` or ``https``."""
-        return "https" if self.tls_version else "http"
-
-    @property
-    def tls_version(self) -> str:
-        """As in ``1.3``; empty without TLS."""
-        tls = None if self._transport is None else self._transport.get_extra_info("ssl_object")
-        return "" if tls is None else str(tls.version()).removeprefix("TLSv")
-
     # --- the transport calls ------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast("asyncio.Transport", transport)  # uvloop's does not say so by its class
         self._transport = transport
+        if peer := transport.get_extra_info("peername"):
+            self.address = str(peer[0]).removeprefix("::ffff:")
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.scheme, self.tls_version = "https", str(tls.version()).removeprefix("TLSv")
         self._can_half_close = transport.can_write_eof()
         if hasattr(transport, "set_read_buffer_limits"):
             transport.set_read_buffer_limits(high=_TLS_AHEAD_BYTES, low=_TLS_AHEAD_BYTES // 2)
@@ -208,6 +203,7 @@ class Connection(asyncio.Protocol):
 
     def write(self, data: bytes | memoryview) -> None:
         """Queue bytes for the client; silently dropped once it is gone."""
+        self.written_bytes += len(data)
         if self._transport is not None and not self._lost:
             self._transport.write(data)
 

@@ -47,16 +47,18 @@ class RawBody(Protocol):
 
 
 class Client(Protocol):
-    """Whoever is at the other end of the connection."""
+    """The sender of one request: the peer of the connection, or whom a trusted proxy names."""
+
+    key: str  # the object key for the request log; the handler of a form sets it
 
     @property
     def address(self) -> str:
-        """Its IP address; of a proxy, if there is one in front."""
+        """The IP address; empty if a trusted proxy withholds it."""
         ...
 
     @property
     def tls_version(self) -> str:
-        """As in ``1.3``; empty without TLS."""
+        """As in ``1.3``; empty without TLS, and behind a trusted proxy."""
         ...
 
     @property
@@ -66,6 +68,10 @@ class Client(Protocol):
 
     def note_admitted(self) -> None:
         """A request of its was signed, or was allowed without a signature: it is no stranger any more."""
+        ...
+
+    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
+        """Record the access key for the request log, and whether its signature was verified."""
         ...
 
 

@@ -69,6 +69,7 @@ class RequestBody:
         "_waiter",
         "complete",
         "is_held_back",
+        "received_bytes",
     )
 
     def __init__(self, head: WireHead, connection: BodySource, now: float) -> None:
@@ -76,6 +77,7 @@ class RequestBody:
         self._decoder = TransferDecoder() if head.chunked else None
         self._remaining = head.content_length or 0
         self.complete = not head.has_body  # all bytes were received
+        self.received_bytes = 0
         self.is_held_back = False  # the socket is read only while somebody waits for the next piece
         # Also before no bytes at all: botocore takes a final answer without the 100 for the end of the connection's
         # good times, and reads the next answer on it wrongly.
@@ -121,15 +123,17 @@ class RequestBody:
                 self.fail(BodyCut(str(error)))
                 return b""
             self._queue.extend(pieces)
-            self._queued_bytes += sum(map(len, pieces))
+            size_bytes = sum(map(len, pieces))
             self.complete = decoder.finished
         else:
             if len(data) > self._remaining:
                 data, rest = data[: self._remaining], data[self._remaining :]
             self._queue.append(data)
-            self._queued_bytes += len(data)
-            self._remaining -= len(data)
+            size_bytes = len(data)
+            self._remaining -= size_bytes
             self.complete = not self._remaining
+        self._queued_bytes += size_bytes
+        self.received_bytes += size_bytes
         if self.complete or self.is_full or self._connection.loop.time() >= self._gathers_until:
             self._wake()
         return rest

@@ -1,0 +1,116 @@
+"""The record of one request, and its ``s3.request.done`` log line.
+
+Every value is a JSON string or number of bounded length. The query string and the
+``Authorization`` header are never logged, because they hold signatures.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from sos.telemetry import log
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from sos.s3.connection import Connection
+    from sos.s3.head import RequestHead
+    from sos.s3.wire import WireHead
+
+_PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
+_TEXT_CHARS_MAX: Final = 256
+# Generated secret keys are longer than this, and generated access keys are shorter.
+_CLAIM_CHARS_MAX: Final = 32
+_CLAIM_PREFIX_CHARS: Final = 4
+_V4_CREDENTIAL: Final = re.compile(r"Credential=([^,\s]*)")
+_V2_CREDENTIAL: Final = re.compile(r"AWS +([^:\s]+):")
+_SCOPE_PARTS: Final = 4  # date, region, service, "aws4_request"
+
+
+class RequestRecord:
+    """What is known about one request so far. Handlers see it as their ``exchange.Client``.
+
+    The client belongs to the request and not to the connection, because a proxy sends the
+    requests of many clients over one connection.
+    """
+
+    __slots__ = (
+        "_access_key",
+        "_claimed_access_key",
+        "_connection",
+        "address",
+        "bucket",
+        "cors",
+        "error_code",
+        "head",
+        "key",
+        "operation",
+        "resource",
+        "scheme",
+        "tls_version",
+    )
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._access_key = self._claimed_access_key = ""
+        self.address = connection.address
+        self.scheme = connection.scheme
+        self.tls_version = connection.tls_version
+        self.head: RequestHead | None = None
+        self.cors: Sequence[tuple[str, str]] = ()
+        self.operation = "None"
+        self.resource = self.bucket = self.key = self.error_code = ""
+
+    def note_admitted(self) -> None:
+        self._connection.note_admitted()
+
+    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
+        if is_verified:
+            self._access_key = access_key
+        else:
+            self._claimed_access_key = access_key
+
+    def write_log(
+        self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
+    ) -> None:
+        """Write the log line. Only a key whose signature was verified appears as ``access_key``."""
+        rare = {}
+        if not self._access_key and (claim := self._claim()):
+            rare["claimed_access_key"] = claim
+        if self.address != self._connection.address:
+            rare["proxy"] = self._connection.address
+        log.info_soon(
+            "s3.request.done",
+            operation=self.operation,
+            method=wire.method[:_PATH_CHARS_MAX],
+            resource=self.resource[:_PATH_CHARS_MAX],
+            status=status,
+            ms=round(seconds * 1000, 3),
+            access_key=self._access_key,
+            client=self.address,
+            bucket=self.bucket[:_TEXT_CHARS_MAX],
+            key=self.key,
+            bytes_received=received_bytes,
+            bytes_sent=sent_bytes,
+            error_code=self.error_code,
+            user_agent=wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
+            **rare,
+        )
+
+    def _claim(self) -> str:
+        """The unverified access key, shortened if it may be a secret key in the wrong place."""
+        claim = self._claimed_access_key
+        if not claim and self.head is not None:
+            claim = _named_access_key(self.head)
+        return claim if len(claim) <= _CLAIM_CHARS_MAX else f"{claim[:_CLAIM_PREFIX_CHARS]}..."
+
+
+def _named_access_key(head: RequestHead) -> str:
+    """The access key that a request names, even if its signature is expired or malformed."""
+    header = head.headers.get("authorization", "")
+    if found := _V2_CREDENTIAL.match(header):
+        return found[1]
+    found = _V4_CREDENTIAL.search(header)
+    credential = found[1] if found else head.params.get("X-Amz-Credential", "")
+    return credential.rsplit("/", _SCOPE_PARTS)[0] or head.params.get("AWSAccessKeyId", "")
