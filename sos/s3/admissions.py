@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from sos.s3 import operations as ops
 from sos.s3.admission import WITH_SOURCE, Admission
 from sos.s3.errors import AccessDenied, InvalidRequest
-from sos.s3.limited_keys import allows, is_limited
+from sos.s3.limited_keys import check_limits, is_limited
 from sos.s3.rules_cache import RulesCache
 from sos.service.access import ADMISSION
 
@@ -40,8 +40,8 @@ class Admissions:
 
         ``proof``: how the request was signed, as S3 calls it; empty: it was not. Raises: AccessDenied, InvalidRequest.
         """
-        if is_limited(key) and not allows(key, operation):
-            raise AccessDenied
+        if is_limited(key):
+            check_limits(key, operation)
         if proof:
             client.note_admitted()
         else:

@@ -9,7 +9,8 @@ import pytest
 
 from sos.catalog.model import AccessKeyId, AccessKeyRecord
 from sos.s3 import operations as ops
-from sos.s3.limited_keys import allows, allows_key, is_limited
+from sos.s3.errors import AccessDenied
+from sos.s3.limited_keys import allows_key, check_limits, is_limited
 from tests.unit.s3_support import find_operation
 
 SIZE = {"content-length": "0"}
@@ -63,6 +64,14 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
 HARMLESS = (ops.ListBuckets, ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning)
 
 
+def allows(key, operation):
+    try:
+        check_limits(key, operation)
+    except AccessDenied:
+        return False
+    return True
+
+
 def test_no_operation_is_left_out() -> None:
     """A new operation is refused to limited keys until somebody says what it is; this table says it of all."""
     assert set(get_args(ops.Operation)) == set(REQUESTS)
@@ -79,6 +88,8 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
 
     assert allows(KEY, operation)
     assert allows(replace(KEY, read_only=True), operation) is reads
+    changes_objects = of_object and kind is not ops.PutObjectLock  # the request sets a legal hold
+    assert allows(replace(KEY, objects_only=True), operation) is (reads or changes_objects)
     assert allows(here, operation)
     assert allows(there, operation) is (kind is ops.ListBuckets)
     assert allows(below, operation) is (of_object or kind in HARMLESS)
