@@ -58,7 +58,7 @@ from sos.s3.operations import (
     PutObjectLock,
     PutObjectTagging,
 )
-from sos.s3.refused_headers import refuse_headers
+from sos.s3.refused_headers import refuse_auto_extract, refuse_headers
 from sos.s3.sigv4 import Payload
 from sos.s3.tagging import parse_tags
 from sos.s3.target import Kind, S3Settings, Target, is_bucket_name
@@ -140,6 +140,8 @@ def parse_put(
         condition = parse_write_condition(headers, is_delete=False, superset=settings.superset)
     if "x-amz-copy-source" in headers:
         return _parse_copy(target, headers, payload, condition, acl)
+    if settings.minio_compat:
+        refuse_auto_extract(headers)
     stored = parse_stored_headers(headers)
     body = plan_object(headers, payload, settings)
     lock = parse_lock_headers(headers)

@@ -81,7 +81,7 @@ from sos.s3.operations import (
     PutObjectAcl,
     PutSubresource,
 )
-from sos.s3.refused_headers import NO_CONDITIONS, refuse_headers
+from sos.s3.refused_headers import FORCE_CREATE, FORCE_DELETE, NO_CONDITIONS, refuse_headers
 from sos.s3.sigv4 import Payload
 from sos.s3.target import SETTINGS, Kind, S3Settings, Target, is_bucket_name
 
@@ -147,6 +147,9 @@ def _parse_other(
             return parse_put_lock(target, head, payload, settings)
         case Kind.DELETE_OBJECTS:
             return _parse_delete_objects(target, head, payload, settings)
+        case Kind.DELETE_BUCKET:
+            refuse_headers(head.headers, FORCE_DELETE)
+            return DeleteBucket(bucket=bucket, expected_owner=owner)
         case _:
             refuse_headers(head.headers, NO_CONDITIONS)
     match target.kind:
@@ -158,8 +161,6 @@ def _parse_other(
             return GetBucketPolicyStatus(bucket=bucket, expected_owner=owner)
         case Kind.HEAD_BUCKET:
             return HeadBucket(bucket=bucket, expected_owner=owner)
-        case Kind.DELETE_BUCKET:
-            return DeleteBucket(bucket=bucket, expected_owner=owner)
         case Kind.GET_BUCKET_LOCATION:
             return GetBucketLocation(bucket=bucket, expected_owner=owner)
         case Kind.GET_BUCKET_SETTING:
@@ -278,7 +279,7 @@ def _parse_create_bucket(
     target: Target, head: RequestHead, payload: Payload, settings: S3Settings
 ) -> CreateBucket:
     headers = head.headers
-    refuse_headers(headers, GRANT_HEADERS)
+    refuse_headers(headers, GRANT_HEADERS | FORCE_CREATE)
     has_lock = headers.get(ENABLED_HEADER, "false").lower()
     if has_lock not in ("true", "false"):
         raise InvalidArgument(ENABLED_HEADER, has_lock)

@@ -10,8 +10,8 @@ from sos.s3.head import PLAIN_NAMES
 
 _REFUSED: Final = frozenset(
     {
-        *("x-amz-website-redirect-location", "x-amz-write-offset-bytes", "x-amz-if-match-size"),
-        *("x-amz-if-match-last-modified-time", "x-amz-mfa", "x-amz-bucket-namespace"),
+        *("x-amz-website-redirect-location", "x-amz-write-offset-bytes"),
+        *("x-amz-mfa", "x-amz-bucket-namespace"),
     }
 )
 _REFUSED_PREFIXES: Final = (
@@ -20,7 +20,15 @@ _REFUSED_PREFIXES: Final = (
     "x-amz-grant-",
     "x-amz-object-lock-",
     "x-amz-bypass-governance-",
+    "x-amz-if-",
+    "x-amz-object-if-",
+    "x-amz-rename-",
 )
+# MinIO's extensions are refused, except these two on the bucket operation that each belongs to.
+# The answer without them is still true: a bucket that has objects is a 409 BucketNotEmpty.
+FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
+FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
+_AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
 NO_CONDITIONS: Final[frozenset[str]] = frozenset()
 
 
@@ -42,4 +50,16 @@ def refuse_headers(headers: Mapping[str, str], later: frozenset[str]) -> bool:
             if name not in later:
                 raise FeatureNotImplemented(name)
             is_conditional = True
+        elif (
+            name.startswith("x-minio-")
+            and name not in later
+            and headers[name].lower() not in ("", "false")
+        ):
+            raise FeatureNotImplemented(name)
     return is_conditional
+
+
+def refuse_auto_extract(headers: Mapping[str, str]) -> None:
+    """Refuse an archive that MinIO would unpack. To AWS the header is ordinary metadata."""
+    if headers.get(_AUTO_EXTRACT, "").lower() == "true":
+        raise FeatureNotImplemented(_AUTO_EXTRACT)

@@ -23,6 +23,7 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.head import RequestHead, percent_decode
+from sos.s3.unknown_parameters import unknown_selector
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,12 +122,13 @@ REFUSED_ON_BUCKETS: Final = frozenset(
     {
         *("session", "abac", "metadataTable", "metadataConfiguration"),
         *("metadataInventoryTable", "metadataJournalTable", "metadataAnnotationTable"),
+        "default-storage-class",
     }
 )
 REFUSED_ON_OBJECTS: Final = frozenset(
     {
         *("annotation", "encryption", "renameObject", "restore"),
-        *("select", "torrent"),
+        *("part", "select", "torrent"),
     }
 )
 _OWN_ON_BUCKETS: Final = frozenset(
@@ -251,7 +253,20 @@ def parse_target(head: RequestHead, settings: S3Settings) -> Target:
         if "access-control-request-method" not in head.headers:
             raise BadRequest(message="Invalid Access-Control-Request-Method: null")
         return Target(kind=Kind.PREFLIGHT, resource=resource, bucket=bucket, key=key)
-    selector = _selector(head) if head.params else ""
+    if not head.params:
+        return _known_target(head, resource, bucket, key, "")
+    selector = _selector(head)
+    target = _known_target(head, resource, bucket, key, selector)
+    if target.kind is Kind.UNSUPPORTED or target.kind is Kind.POST_OBJECT:
+        return target
+    unknown = unknown_selector(head, selector, has_key=bool(key))
+    return target._replace(kind=Kind.UNSUPPORTED, selector=unknown) if unknown else target
+
+
+def _known_target(
+    head: RequestHead, resource: Resource, bucket: str, key: str, selector: str
+) -> Target:
+    """The operation that the request names if its unknown parameters are ignored."""
     if resource is Resource.SERVICE:
         if head.method != "GET":
             raise not_allowed(head.method, resource)
@@ -311,6 +326,8 @@ def _selector(head: RequestHead) -> str:
     """The one selector in the query, or an empty string. Raises: InvalidArgument for two."""
     found = [name for name in head.params if name in SELECTORS]
     if len(found) > 1:
+        if set(found) == {"part", "uploadId"}:  # GetPart takes the upload id as an argument
+            return "part"
         raise InvalidArgument(
             "ResourceType",
             found[0],
