@@ -25,7 +25,6 @@ from sos.s3.errors import (
     FeatureNotImplemented,
     InvalidArgument,
     InvalidRequest,
-    InvalidStorageClass,
     InvalidURI,
     KeyTooLongError,
     NoSuchBucket,
@@ -41,7 +40,7 @@ from sos.s3.locks import (
     parse_bypass,
     parse_lock_headers,
 )
-from sos.s3.metadata import parse_stored_headers
+from sos.s3.metadata import parse_storage_class, parse_stored_headers
 from sos.s3.operations import (
     CopyObject,
     CopySource,
@@ -168,9 +167,8 @@ def check_stored(headers: Mapping[str, str]) -> str:
 
     Raises: NotImplemented, InvalidArgument, InvalidStorageClass, for what it cannot be stored with.
     """
-    storage_class = headers.get("x-amz-storage-class", "STANDARD")
-    if storage_class != "STANDARD":
-        raise InvalidStorageClass(storage_class)
+    if "x-amz-storage-class" in headers:
+        parse_storage_class(headers)
     return parse_acl(headers)
 
 
@@ -217,6 +215,7 @@ def _parse_copy(
         tags=parse_tags(headers) if replaces_tags else None,
         acl=acl,
         lock=parse_lock_headers(headers),
+        storage_class=parse_storage_class(headers),
         changes_something=(
             replaces
             or replaces_tags

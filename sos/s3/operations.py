@@ -243,6 +243,7 @@ class CopyObject(ObjectOperation):
     headers: StoredHeaders | None
     algorithm: ChecksumAlgorithm | None
     changes_something: bool
+    storage_class: str  # from the request, never from the source
     tags: tuple[tuple[str, str], ...] | None = None
     acl: str = ""
     lock: ObjectLock | None = None

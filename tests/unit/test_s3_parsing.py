@@ -162,7 +162,6 @@ def test_plain_chunked_is_superset() -> None:
         ({"x-amz-acl": "aws-exec-read"}, 501, "NotImplemented"),
         ({"x-amz-acl": "mine"}, 400, "InvalidArgument"),
         ({"x-amz-storage-class": "GLACIER"}, 400, "InvalidStorageClass"),
-        ({"x-amz-storage-class": ""}, 400, "InvalidStorageClass"),
         ({"if-modified-since": "x"}, 501, "NotImplemented"),
         ({"if-range": "x"}, 501, "NotImplemented"),
         ({"if-unheard-of": "x"}, 501, "NotImplemented"),

@@ -56,8 +56,8 @@ class Handlers:
         self._buckets = BucketHandlers(buckets, owners, cluster, settings)
         self._listings = ListingHandlers(buckets, owners, cluster, settings)
         self._objects = ObjectHandlers(objects, owners, cluster, clock, intake)
-        self.settings = SettingHandlers(buckets, owners)
-        self._acls = AclHandlers(buckets, objects, owners, cluster)
+        self.settings = SettingHandlers(buckets, owners, settings)
+        self._acls = AclHandlers(buckets, objects, owners, cluster, settings)
         self._locks = LockHandlers(objects, owners, cluster, clock)
         self._multipart = MultipartHandlers(uploads, owners, cluster, settings, intake)
 
