@@ -21,7 +21,8 @@ SHORTAGE_ERRNOS: Final = {
     errno.ENOMEM: "memory",
 }
 # The disk cannot read or write it, or the file system (ext4, XFS) found its own notes about it damaged.
-DISK_FAULT_ERRNOS: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
+# Only Linux has EUCLEAN.
+DISK_FAULT_ERRNOS: Final = (errno.EIO, getattr(errno, "EUCLEAN", errno.EIO), errno.EBADMSG)
 _NO_THREAD: Final = "can't start new thread"  # CPython has no type for it
 
 # In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
@@ -63,6 +64,10 @@ class Unavailable(SosError):
 
 class NoMajority(Unavailable):
     """No leader that a majority follows, or no write quorum, answered in time."""
+
+
+class ReplicasUnreachable(Unavailable):
+    """No node that may have an intact replica of a blob answered."""
 
 
 class MembersChanged(Unavailable):
