@@ -14,8 +14,8 @@ from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.handlers.versions import Versions
+from sos.s3.limited_keys import check_object_acl
 from sos.s3.policy import parse_bucket_policy
-from sos.s3.target import S3Settings
 from sos.s3.xml import document, element
 
 if TYPE_CHECKING:
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
         PutBucketAcl,
         PutObjectAcl,
     )
+    from sos.s3.target import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.objects import ObjectService
 
@@ -43,12 +44,12 @@ class AclHandlers:
         objects: ObjectService,
         owners: OwnerCheck,
         cluster: Cluster,
-        settings: S3Settings | None = None,
+        settings: S3Settings,
     ) -> None:
         self._buckets = buckets
         self._objects = objects
         self._owners = owners
-        self._settings = settings or S3Settings()
+        self._settings = settings
         self._versions = Versions(objects, cluster)
 
     # --- buckets --------------------------------------------------------------------------------
@@ -127,6 +128,7 @@ class AclHandlers:
             admission = current_admission()
             owner_id = admission.owner_id(found.record)
             acl = _asked(operation, data, owner_id, admission.owner_id())
+            check_object_acl(exchange.key, acl)
             admission.require_acl(acl)
             result = await self._objects.put_acl(target, acl, found.record)
             if result is not Rejection.ACCESS_CHANGED:

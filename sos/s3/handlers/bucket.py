@@ -13,6 +13,7 @@ from sos.s3.body import read_document
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
+from sos.s3.limited_keys import needs_admin
 from sos.s3.new_buckets import (
     BucketConfiguration,
     check_location,
@@ -88,7 +89,11 @@ class BucketHandlers:
             settings += ((BucketSetting.OBJECT_LOCK, pack_retention(None)),)
         if asked.tags:
             settings += ((BucketSetting.TAGGING, pack_tags(asked.tags)),)
-        result = await self._buckets.create(exchange.access_key, bucket, settings)
+        result: Result
+        if exchange.key.objects_only:
+            result = await self._reject_as_existing(exchange, bucket)
+        else:
+            result = await self._buckets.create(exchange.access_key, bucket, settings)
         if not isinstance(result, Done) and not (
             result is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
             and self._region == _LENIENT_REGION
@@ -100,6 +105,20 @@ class BucketHandlers:
         return Response(
             headers=[("Location", f"/{bucket}"), ("x-amz-bucket-arn", bucket_arn(bucket))]
         )
+
+    async def _reject_as_existing(self, exchange: Exchange, bucket: str) -> Rejection:
+        """Answer CreateBucket for a key that may not create buckets. Raises: AccessDenied.
+
+        Clients such as rclone create their bucket before each upload.
+        """
+        found = await self._buckets.find(exchange.access_key, bucket)
+        if found is Rejection.NO_SUCH_BUCKET:
+            raise needs_admin("create a bucket")
+        if isinstance(found, Rejection):
+            return found
+        if found.owner == exchange.key.account:
+            return Rejection.BUCKET_ALREADY_OWNED_BY_YOU
+        return Rejection.BUCKET_ALREADY_EXISTS
 
     async def _is_open_as(self, operation: CreateBucket, acl: str) -> bool:
         """Whether a bucket that is there has the ACL and the owners that it is to be created with."""

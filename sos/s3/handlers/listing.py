@@ -87,7 +87,6 @@ class ListingHandlers:
             facts.token_secret,
             token=operation.continuation_token,
             start_after=operation.start_after,
-            superset=self._settings.superset,
         )
         page = await self._page(exchange, operation, operation.list, position, ends_inside=True)
         token = None

@@ -59,7 +59,6 @@ from sos.s3.lifecycle import (
 from sos.s3.locks import parse_lock_configuration, render_lock_configuration
 from sos.s3.policy import parse_bucket_policy
 from sos.s3.tagging import BUCKET_TAGS_MAX, pack_tags, parse_tagging, render_tagging, unpack_tags
-from sos.s3.target import S3Settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -74,7 +73,7 @@ if TYPE_CHECKING:
         PutBucketSetting,
     )
     from sos.s3.permissions import Asker, BucketRules
-    from sos.s3.target import Target
+    from sos.s3.target import S3Settings, Target
     from sos.service.buckets import BucketService
 
 _CORS_REFUSED: Final = (
@@ -196,12 +195,10 @@ _FORMS: Final = {
 class SettingHandlers:
     """Put, get and delete of configuration documents; and what the CORS one makes of requests."""
 
-    def __init__(
-        self, buckets: BucketService, owners: OwnerCheck, settings: S3Settings | None = None
-    ) -> None:
+    def __init__(self, buckets: BucketService, owners: OwnerCheck, settings: S3Settings) -> None:
         self._buckets = buckets
         self._owners = owners
-        self._settings = settings or S3Settings()
+        self._settings = settings
 
     async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
         """The document as it is in force. Raises: the 404 of its kind."""
