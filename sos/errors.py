@@ -70,6 +70,10 @@ class ReplicasUnreachable(Unavailable):
     """No node that may have an intact replica of a blob answered."""
 
 
+class NodeUnavailable(Unavailable):
+    """This node cannot serve the request. Clients see the message, so it names no node or path."""
+
+
 class MembersChanged(Unavailable):
     """Too few took a blob of those that were members when it began; another attempt goes to those of now."""
 
