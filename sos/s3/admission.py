@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from enum import Enum, auto
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
@@ -69,7 +70,7 @@ from sos.s3.stamps import Stamp, stamped
 from sos.service.access import ADMISSION
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from sos.catalog.answers import ListedObject, Result
     from sos.catalog.commands import Command, DeleteEntry
@@ -83,6 +84,15 @@ if TYPE_CHECKING:
 
 _NO_CONTEXT: Final[dict[str, str]] = {}
 Check = Callable[[Asker, BucketRules], None]  # raises NotAllowed
+
+
+class SourceAccess(Enum):
+    """What the caller may learn about the source of a copy."""
+
+    READABLE = auto()
+    MISSING = auto()
+    DENIED = auto()  # by a Deny statement, whether or not the object exists
+    HIDDEN = auto()  # nothing lets the caller read it, or learn that it is missing
 
 
 def current_admission() -> Admission:
@@ -206,6 +216,22 @@ class Admission:
         )
 
     # --- what handlers ask --------------------------------------------------------------------------
+    def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
+        """Authorize only the source of a copy, and report whether it exists in ``view``."""
+        want = source_want(self._operation)
+        assert want is not None
+        bucket = lookups.bucket(view, want.bucket)
+        if bucket is None:
+            return SourceAccess.MISSING
+        rules = self._shared.rules.of(view, bucket)
+        if is_denied(self._who, rules, want, with_want(self._context_for(rules), want)):
+            return SourceAccess.DENIED
+        try:
+            record = self._judge_one(view, bucket, want)
+        except NotAllowed:
+            return SourceAccess.HIDDEN
+        return SourceAccess.MISSING if record is None else SourceAccess.READABLE
+
     def admitted(self, entry: DeleteEntry) -> DeleteEntry | None:
         """One key of a DeleteObjects as it may go, in the state that the request was last judged in; None: it may not."""
         if not allows_key(self._key, entry.key):
@@ -364,9 +390,11 @@ class Admission:
             self._ground = ground
         is_allowed = ground is not None
         if reads and record is None:
-            # That a key is absent is told only to those who may list (S3 API: GetObject). What has no ACL opens to nobody.
-            is_allowed |= rules.has_acls and not is_denied(who, rules, want, context)
-            is_allowed &= may(who, rules, Want(LIST, bucket.name), context)
+            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject).
+            # A conditional delete still needs its grant: the key may exist when it is applied.
+            if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
+                is_allowed |= not is_denied(who, rules, want, context)
+            is_allowed = is_allowed and _may_list(who, rules, want.key, context)
         if not is_allowed and self._is_of_own_upload(view, bucket):
             is_allowed = not is_denied(who, rules, want, context)
         if not is_allowed:
@@ -437,6 +465,30 @@ class Admission:
         }
 
 
+def _may_list(who: Asker, rules: BucketRules, key: str, context: Mapping[str, str]) -> bool:
+    """Whether ``who`` may send a listing that would show ``key``."""
+    want = Want(LIST, rules.name)
+    if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
+        return may(who, rules, want, context)
+    # The request's own ?prefix= says nothing about the key.
+    common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
+    return any(may(who, rules, want, common | listing) for listing in _listings_showing(key))
+
+
+def _listings_showing(key: str) -> Iterator[dict[str, str]]:
+    """Yield the condition keys of listings whose prefix is ``key`` or one of its folders."""
+    yield {}
+    parent = key[: key.rfind("/") + 1]
+    folders = [key[: at + 1] for at, character in enumerate(key) if character == "/"]
+    for prefix in dict.fromkeys((key, parent, "", *folders[:_FOLDERS_MAX])):
+        listing = {"s3:prefix": prefix, "s3:max-keys": "1"}
+        yield listing
+        if prefix in (key, parent):  # from higher up, a delimiter hides the key
+            yield listing | {"s3:delimiter": "/"}
+
+
+_LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
+_FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy
 _WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)
 WITH_SOURCE: Final = (ops.CopyObject, ops.UploadPartCopy)
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload

@@ -188,7 +188,7 @@ class InvalidStorageClass(
     message="The storage class you specified is not valid",
     fields=("StorageClassRequested",),
 ):
-    """Only STANDARD exists."""
+    """The storage class is unknown, or needs an archive tier."""
 
 
 class InvalidURI(S3Error, status=400, message="Couldn't parse the specified URI.", fields=("URI",)):
@@ -661,7 +661,7 @@ class SlowDown(S3Error, status=503, message="Please reduce your request rate.", 
 class ServiceUnavailable(
     S3Error,
     status=503,
-    message="The cluster cannot take this request now: no majority, or no space. Please try again.",
+    message="The cluster cannot take this request now. Please try again.",
     headers=RETRY,
 ):
     """Certainly not applied."""

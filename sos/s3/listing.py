@@ -128,7 +128,7 @@ def list_position(
     secret: bytes, *, token: str | None, start_after: str | None, superset: bool = False
 ) -> ListPosition:
     """Where a ListObjectsV2 page begins: the token beats ``start-after``. Raises: InvalidArgument."""
-    if token is None or (superset and not token):
+    if not token:
         return ListPosition(start_after or "")
     return open_token(secret, token)
 

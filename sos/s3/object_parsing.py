@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.catalog.model import ALWAYS, SOURCE_ALWAYS, WriteCondition
-from sos.limits import KEY_BYTES_MAX, XML_CONFIG_BYTES_MAX
+from sos.limits import XML_CONFIG_BYTES_MAX
 from sos.s3.acl import GRANT_HEADERS, parse_acl
 from sos.s3.attributes import parse_attributes, parse_parts_page
 from sos.s3.bodies import has_body, plan_document, plan_object
@@ -21,18 +21,16 @@ from sos.s3.conditional import (
     parse_write_condition,
     source_condition_names,
 )
+from sos.s3.copy_source import parse_copy_source
 from sos.s3.errors import (
     FeatureNotImplemented,
     InvalidArgument,
     InvalidRequest,
-    InvalidURI,
-    KeyTooLongError,
     NoSuchBucket,
 )
 from sos.s3.head import (
     RequestHead,
     check_header_value,
-    percent_decode,
 )
 from sos.s3.locks import (
     BYPASS_HEADER,
@@ -43,7 +41,6 @@ from sos.s3.locks import (
 from sos.s3.metadata import parse_storage_class, parse_stored_headers
 from sos.s3.operations import (
     CopyObject,
-    CopySource,
     DeleteObject,
     DeleteObjectTagging,
     GetObject,
@@ -72,7 +69,6 @@ _OVERRIDES: Final = {
     "response-cache-control": "Cache-Control",
     "response-expires": "Expires",
 }
-_SOURCE_VERSION: Final = "?versionId="
 
 
 def parse_read(target: Target, head: RequestHead) -> GetObject | HeadObject:
@@ -233,29 +229,6 @@ def _parse_directive(headers: Mapping[str, str], name: str) -> bool:
     if text not in ("COPY", "REPLACE"):
         raise InvalidArgument(name, text, message="Unknown metadata directive.")
     return text == "REPLACE"
-
-
-def parse_copy_source(text: str) -> CopySource:
-    """Bucket, key and version of ``x-amz-copy-source`` (s3.md 1.1.6): percent-decoded once, ``+`` stays."""
-    source, found, version_id = text.removeprefix("/").rpartition(_SOURCE_VERSION)
-    if not found:
-        source = version_id
-    try:
-        bucket, _, key = percent_decode(source).partition("/")
-    except InvalidURI as error:
-        raise _bad_copy_source(text) from error
-    if not bucket or not key or (found and not version_id):
-        raise _bad_copy_source(text)
-    size_bytes = len(key.encode())
-    if size_bytes > KEY_BYTES_MAX:
-        raise KeyTooLongError(str(size_bytes), str(KEY_BYTES_MAX))
-    return CopySource(bucket, key, version_id if found else None)
-
-
-def _bad_copy_source(text: str) -> InvalidArgument:
-    return InvalidArgument(
-        "x-amz-copy-source", text, message="Invalid copy source object key, bucket or version"
-    )
 
 
 # --- sub-resources of objects -----------------------------------------------------------------------

@@ -38,11 +38,15 @@ class BodyPlan(NamedTuple):
 
 
 class CopySource(NamedTuple):
-    """What ``x-amz-copy-source`` names; ``version_id`` as the client sent it, None: the current version."""
+    """What ``x-amz-copy-source`` names; ``version_id`` as the client sent it, None: the current version.
+
+    ``alternatives`` are other readings of an ambiguous header, in order of preference.
+    """
 
     bucket: str
     key: str
     version_id: str | None
+    alternatives: tuple[CopySource, ...] = ()
 
 
 # --- operations -------------------------------------------------------------------------------------

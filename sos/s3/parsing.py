@@ -19,6 +19,7 @@ from sos.s3.bodies import has_body, plan_document
 from sos.s3.conditional import (
     READ_CONDITIONS,
 )
+from sos.s3.copy_source import parse_copy_source
 from sos.s3.errors import (
     FeatureNotImplemented,
     InvalidArgument,
@@ -47,7 +48,6 @@ from sos.s3.locks import (
 from sos.s3.object_parsing import (
     OF_VERSIONS,
     check_stored,
-    parse_copy_source,
     parse_delete,
     parse_of_version,
     parse_put,

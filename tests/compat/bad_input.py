@@ -839,7 +839,7 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="empty",
-                send=ask("GET", KEY, query=[("versionId", "")]),
+                send=ask("DELETE", KEY, query=[("versionId", "")]),
                 status=400,
                 code="InvalidArgument",
             ),
@@ -879,7 +879,7 @@ ROWS: tuple[Row, ...] = (
             for name, source in (
                 ("no slash", "nothing"),
                 ("no key", "/{b}/"),
-                ("undecodable", "/{b}/%zz"),
+                ("undecodable", "/{b}/%ff"),
                 ("version", "/{b}/there?versionId=v1"),
             )
         ),
@@ -959,7 +959,6 @@ ROWS: tuple[Row, ...] = (
                 ("max-keys", "ten"),
                 ("encoding-type", "base64"),
                 ("continuation-token", "abc"),
-                ("continuation-token", ""),
             )
         )
         + tuple(

@@ -109,8 +109,7 @@ def test_position() -> None:
     assert list_position(SECRET, token=token, start_after="s").after == "t"
     assert list_position(SECRET, token=None, start_after="s").after == "s"
     assert list_position(SECRET, token=None, start_after=None).after == ""
-    assert list_position(SECRET, token="", start_after="s", superset=True).after == "s"
-    assert refusal(list_position, SECRET, token="", start_after="s").code == "InvalidArgument"
+    assert list_position(SECRET, token="", start_after="s").after == "s"
 
 
 def bucket(name: str) -> BucketRecord:

@@ -237,7 +237,7 @@ def test_copy_source(source: str, bucket: str, key: str) -> None:
 @pytest.mark.parametrize(
     "source",
     [
-        *("", "/", "src", "src/", "//key", "src/%zz", "src/%ff", "src/key?versionId="),
+        *("", "/", "src", "src/", "//key", "src/%ff", "src/?versionId=null"),
     ],
 )
 def test_bad_copy_source(source: str) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from sos.s3 import operations as ops
+from sos.s3.admission import WITH_SOURCE
 from sos.s3.admissions import Admissions
+from sos.s3.empty_values import without_empty_values
 from sos.s3.gate import ANONYMOUS_KEY
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
@@ -15,12 +17,13 @@ from sos.s3.handlers.locks import LockHandlers
 from sos.s3.handlers.multipart import MultipartHandlers
 from sos.s3.handlers.object import ObjectHandlers
 from sos.s3.handlers.post import PostHandlers
+from sos.s3.handlers.resolution import Resolver
 from sos.s3.handlers.settings import SettingHandlers
 from sos.s3.parsing import parse_operation
 from sos.s3.policy_context import PRESIGNED, SIGNED
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Awaitable, Coroutine
 
     from sos.clock import Clock
     from sos.s3.exchange import Exchange, Response
@@ -53,6 +56,7 @@ class Handlers:
         self.forms = PostHandlers(objects, gate, self.admissions, cluster, settings, clock)
         owners = OwnerCheck(buckets, cluster)
         self._settings = settings
+        self._resolver = Resolver(access, self.admissions)
         self._buckets = BucketHandlers(buckets, owners, cluster, settings)
         self._listings = ListingHandlers(buckets, owners, cluster, settings)
         self._objects = ObjectHandlers(objects, owners, cluster, clock, intake)
@@ -67,6 +71,9 @@ class Handlers:
         No coroutine itself: each one more in the chain costs every request, and every wait in it, a little.
         """
         verified = exchange.verified
+        head = without_empty_values(exchange.head)
+        if head is not exchange.head:
+            exchange = exchange._replace(head=head)
         operation = parse_operation(
             exchange.target,
             exchange.head,
@@ -77,6 +84,23 @@ class Handlers:
         proof = PRESIGNED if verified.presigned else SIGNED
         if exchange.key is ANONYMOUS_KEY:
             proof = ""
+        if isinstance(operation, WITH_SOURCE) and operation.source.alternatives and proof:
+            choosing = self._resolver.choose_source(exchange, operation, proof)
+            return self._start_resolved(exchange, choosing, proof)
+        if self._settings.minio_compat and isinstance(operation, _DELETES) and operation.bypasses:
+            dropping = self._resolver.drop_needless_bypass(operation)
+            return self._start_resolved(exchange, dropping, proof)
+        return self._start(exchange, operation, proof)
+
+    async def _start_resolved(
+        self, exchange: Exchange, resolving: Awaitable[ops.Operation], proof: str
+    ) -> Response:
+        return await self._start(exchange, await resolving, proof)
+
+    def _start(
+        self, exchange: Exchange, operation: ops.Operation, proof: str
+    ) -> Coroutine[Any, Any, Response]:
+        """Begin the authorization of ``operation`` and call its handler."""
         self.admissions.begin(exchange.key, operation, exchange.head, exchange.client, proof)
         match operation:
             case ops.GetObject():
@@ -170,6 +194,7 @@ class Handlers:
                 assert_never(operation)
 
 
+_DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)
 _BucketOperation = (
     ops.ListBuckets
     | ops.CreateBucket
