@@ -19,9 +19,19 @@ from sos.s3.errors import (
     InvalidArgument,
     InvalidRequest,
     MalformedXML,
+    S3Error,
 )
 from sos.s3.tagging import OBJECT_TAGS_MAX, check_tags
-from sos.s3.xml import document, element, local_name, parse_document
+from sos.s3.xml import (
+    child_named,
+    child_texts,
+    children_named,
+    document,
+    element,
+    local_name,
+    malformed,
+    parse_document,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -36,21 +46,39 @@ _ID_CHARS_MAX: Final = 255
 _NEWER_MAX: Final = 100
 _NUMBER_MAX: Final = (1 << 31) - 1
 _SIZE_MAX: Final = 50 * 1000**4
-_TRANSITIONS: Final = frozenset({"Transition", "NoncurrentVersionTransition"})
-_FILTERS: Final = frozenset({"Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"})
+_MINIO_HINT: Final = "SOS accepts this document with --s3-compat minio."
 
 
 # --- the document of a client -------------------------------------------------------------------------
-def parse_lifecycle(data: bytes) -> Rules:
-    """The rules of a ``LifecycleConfiguration``. Raises: MalformedXML, InvalidArgument, InvalidRequest, NotImplemented."""
-    nodes = [
-        node
-        for node in parse_document(data, "LifecycleConfiguration")
-        if local_name(node) == "Rule"
-    ]
-    if not 1 <= len(nodes) <= RULES_MAX:
-        raise MalformedXML()
-    rules = [_parse_rule(node) for node in nodes]
+def parse_lifecycle(data: bytes, *, minio_compat: bool = False) -> Rules:
+    """The rules of a ``LifecycleConfiguration``.
+
+    ``minio_compat`` also accepts rules that MinIO's SDKs write and AWS refuses.
+
+    Raises: MalformedXML, InvalidArgument, InvalidRequest, NotImplemented.
+    """
+    top = parse_document(data, "LifecycleConfiguration")
+    nodes = list(children_named(top, "Rule"))
+    if len(nodes) > RULES_MAX:
+        raise malformed(top, f"has more than {RULES_MAX} <Rule> elements")
+    try:
+        return _parse_rules(nodes, minio_compat)
+    except (MalformedXML, InvalidArgument, InvalidRequest) as error:
+        if minio_compat or not _is_valid_for_minio(nodes):
+            raise
+        raise type(error)(message=f"{error.message}. {_MINIO_HINT}") from error
+
+
+def _is_valid_for_minio(nodes: list[XmlNode]) -> bool:
+    try:
+        _parse_rules(nodes, minio_compat=True)
+    except S3Error:
+        return False
+    return True
+
+
+def _parse_rules(nodes: list[XmlNode], minio_compat: bool) -> Rules:
+    rules = [_parse_rule(node, minio_compat) for node in nodes]
     names = {rule.name for rule in rules if rule.name}
     if len(names) < sum(bool(rule.name) for rule in rules):
         raise InvalidArgument(
@@ -67,45 +95,18 @@ def _named(rule: LifecycleRule, at: int) -> LifecycleRule:
     return replace(rule, name=b64encode(digest).decode().rstrip("="))
 
 
-def _children(node: XmlNode) -> dict[str, list[XmlNode]]:
-    found: dict[str, list[XmlNode]] = {}
-    for child in node:
-        found.setdefault(local_name(child), []).append(child)
-    return found
-
-
-def _one(found: Mapping[str, list[XmlNode]], name: str) -> XmlNode | None:
-    """The only element of this name. Raises: MalformedXML."""
-    nodes = found.get(name, [])
-    if len(nodes) > 1:
-        raise MalformedXML()
-    return nodes[0] if nodes else None
-
-
-def _text(found: Mapping[str, list[XmlNode]], name: str) -> str | None:
-    node = _one(found, name)
-    return None if node is None else (node.text or "")
-
-
-def _parse_rule(node: XmlNode) -> LifecycleRule:
-    found = _children(node)
-    for name in found:
-        if name in _TRANSITIONS:
-            raise FeatureNotImplemented(name, "Transitions to other storage classes")
-    name, status = (_text(found, "ID") or ""), _text(found, "Status")
+def _parse_rule(node: XmlNode, minio_compat: bool) -> LifecycleRule:
+    fields = child_texts(node)
+    name = fields.get("ID", "")
     if len(name) > _ID_CHARS_MAX:
         raise InvalidArgument(message="ID length should not exceed allowed limit of 255")
-    if status not in ("Enabled", "Disabled"):
-        raise MalformedXML()
-    rule = _with_filter(LifecycleRule(name=name, is_enabled=status == "Enabled"), found)
-    rule = _with_expiration(rule, _one(found, "Expiration"))
-    rule = _with_noncurrent(rule, _one(found, "NoncurrentVersionExpiration"))
-    abort = _one(found, "AbortIncompleteMultipartUpload")
+    rule = LifecycleRule(name=name, is_enabled=fields["Status"] == "Enabled")
+    rule = _with_filter(rule, node, minio_compat)
+    rule = _with_expiration(rule, child_named(node, "Expiration"))
+    rule = _with_noncurrent(rule, child_named(node, "NoncurrentVersionExpiration"), minio_compat)
+    abort = child_named(node, "AbortIncompleteMultipartUpload")
     if abort is not None:
-        days = _positive(_children(abort), "DaysAfterInitiation", "AbortIncompleteMultipartUpload")
-        if days is None:
-            raise MalformedXML()
-        rule = replace(rule, abort_days=days)
+        rule = replace(rule, abort_days=_positive(abort, "DaysAfterInitiation"))
     _check_actions(rule)
     return rule
 
@@ -125,47 +126,47 @@ def _check_actions(rule: LifecycleRule) -> None:
             raise InvalidRequest(message=f"{name} cannot be specified with {what}.")
 
 
-def _with_filter(rule: LifecycleRule, found: Mapping[str, list[XmlNode]]) -> LifecycleRule:
+def _with_filter(rule: LifecycleRule, parent: XmlNode, minio_compat: bool) -> LifecycleRule:
     """Either a ``Filter``, or the ``Prefix`` of the first version of this document."""
-    node, prefix = _one(found, "Filter"), _text(found, "Prefix")
-    if (node is None) == (prefix is None):
-        raise MalformedXML()
+    node, prefix = child_named(parent, "Filter"), child_texts(parent).get("Prefix")
+    if node is None and prefix is None:
+        if not minio_compat:
+            raise malformed(parent, "needs a <Filter>; an empty <Filter/> selects every object")
+        return replace(rule, prefix="")  # minio-py cannot read an empty Filter back
     if node is None:
         return replace(rule, form=FilterForm.PREFIX, prefix=prefix)
-    conditions = _children(node)
-    joined = _one(conditions, "And")
-    if joined is not None:
-        if len(conditions) > 1:
-            raise MalformedXML()
-        return _with_conditions(replace(rule, form=FilterForm.AND), _children(joined))
-    if not conditions:
+    if prefix is not None:
+        # minio-go writes a Filter without a condition beside the Prefix.
+        if not minio_compat or child_texts(node) not in ({}, {"Prefix": ""}):
+            raise malformed(parent, "has both <Filter> and <Prefix>; move <Prefix> into <Filter>")
+        return replace(rule, form=FilterForm.PREFIX, prefix=prefix)
+    if len(node) == 0:
         return replace(rule, form=FilterForm.EMPTY)
-    if len(conditions) > 1 or len(next(iter(conditions.values()))) > 1:
-        raise MalformedXML()
-    return _with_conditions(rule, conditions)
+    if len(node) > 1:
+        raise malformed(node, "has several conditions; put them all into one <And>")
+    joined = child_named(node, "And")
+    if joined is None:
+        return _with_conditions(rule, node, minio_compat)
+    if len(joined) == 0:
+        raise malformed(joined, "needs at least one condition")
+    return _with_conditions(replace(rule, form=FilterForm.AND), joined, minio_compat)
 
 
-def _with_conditions(rule: LifecycleRule, conditions: Mapping[str, list[XmlNode]]) -> LifecycleRule:
-    if not conditions or not _FILTERS.issuperset(conditions):
-        raise MalformedXML()
+def _with_conditions(rule: LifecycleRule, node: XmlNode, minio_compat: bool) -> LifecycleRule:
     tags = []
-    for node in conditions.get("Tag", []):
-        tag = _children(node)
-        key, value = _text(tag, "Key"), _text(tag, "Value")
-        if key is None or value is None:
-            raise MalformedXML()
-        tags.append((key, value))
-    larger = _number(_text(conditions, "ObjectSizeGreaterThan"), _SIZE_MAX)
-    smaller = _number(_text(conditions, "ObjectSizeLessThan"), _SIZE_MAX)
-    if min(larger or 0, smaller or 0) < 0:
-        raise MalformedXML()
+    for tag in children_named(node, "Tag"):
+        fields = child_texts(tag)
+        if "Value" not in fields and not minio_compat:
+            raise malformed(tag, "needs a <Value> element")
+        tags.append((fields["Key"], fields.get("Value", "")))
+    larger, smaller = _size(node, "ObjectSizeGreaterThan"), _size(node, "ObjectSizeLessThan")
     if larger is not None and smaller is not None and smaller <= larger + 1:
         raise InvalidRequest(
             message="'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'."
         )
     return replace(
         rule,
-        prefix=_text(conditions, "Prefix"),
+        prefix=child_texts(node).get("Prefix"),
         tags=check_tags(tags, OBJECT_TAGS_MAX),
         larger_than=larger,
         smaller_than=smaller,
@@ -175,61 +176,71 @@ def _with_conditions(rule: LifecycleRule, conditions: Mapping[str, list[XmlNode]
 def _with_expiration(rule: LifecycleRule, node: XmlNode | None) -> LifecycleRule:
     if node is None:
         return rule
-    found = _children(node)
-    marker, date = _text(found, "ExpiredObjectDeleteMarker"), _text(found, "Date")
-    days = _positive(found, "Days", "Expiration")
+    fields = child_texts(node)
+    marker, date = fields.get("ExpiredObjectDeleteMarker"), fields.get("Date")
+    days = _positive(node, "Days")
     if sum(one is not None for one in (marker, date, days)) != 1:
-        raise MalformedXML()
+        raise malformed(node, "needs exactly one of <Days>, <Date> and <ExpiredObjectDeleteMarker>")
     if marker is not None:
-        if marker.strip() not in ("true", "false"):
-            raise MalformedXML()
-        return replace(rule, removes_markers=marker.strip() == "true")
+        return replace(rule, removes_markers=marker == "true")
     return replace(rule, days=days, date_ms=None if date is None else _midnight(date))
 
 
-def _with_noncurrent(rule: LifecycleRule, node: XmlNode | None) -> LifecycleRule:
+def _with_noncurrent(
+    rule: LifecycleRule, node: XmlNode | None, minio_compat: bool
+) -> LifecycleRule:
     if node is None:
         return rule
-    found = _children(node)
-    days = _positive(found, "NoncurrentDays", "NoncurrentVersionExpiration")
-    newer = _positive(found, "NewerNoncurrentVersions", "NoncurrentVersionExpiration")
+    days = _positive(node, "NoncurrentDays")
+    keeps_none = minio_compat and _number(node, "NewerNoncurrentVersions", _NUMBER_MAX) == 0
+    newer = None if keeps_none else _positive(node, "NewerNoncurrentVersions")
     if days is None:
-        raise MalformedXML()
+        if newer is None or not minio_compat:
+            raise malformed(node, "needs a <NoncurrentDays> element")
+        days = 0  # versions beyond the count expire at the next midnight
     if newer is not None:
         if newer > _NEWER_MAX:
             raise InvalidArgument(message=f"'NewerNoncurrentVersions' must be at most {_NEWER_MAX}")
-        if rule.form is FilterForm.PREFIX:
+        if rule.form is FilterForm.PREFIX and not minio_compat:
             raise InvalidRequest(message="'NewerNoncurrentVersions' needs a Filter element")
     return replace(rule, noncurrent_days=days, newer_noncurrent=newer)
 
 
 def _midnight(text: str) -> int:
-    """Raises: MalformedXML, InvalidArgument."""
-    time_ms = parse_iso_ms(text.strip())
-    if time_ms is None or time_ms < 0:
-        raise MalformedXML()
+    """Raises: InvalidArgument."""
+    time_ms = parse_iso_ms(text)
+    assert time_ms is not None, "the schema checks dates"
     if time_ms % DAY_MS:
         raise InvalidArgument(message="'Date' must be at midnight GMT")
     return time_ms
 
 
-def _number(text: str | None, number_max: int) -> int | None:
-    """Raises: MalformedXML."""
-    if text is None:
+def _number(parent: XmlNode, name: str, number_max: int) -> int | None:
+    """The number in the child ``name``, if there is one. Raises: MalformedXML."""
+    node = child_named(parent, name)
+    if node is None:
         return None
-    digits = text.strip()
-    if not digits.removeprefix("-").isascii() or not digits.removeprefix("-").isdigit():
-        raise MalformedXML()
+    digits = node.text or ""
     if len(digits) > 15 or int(digits) > number_max:
-        raise MalformedXML()
+        raise malformed(node, f"is out of range; the maximum is {number_max}")
     return int(digits)
 
 
-def _positive(found: Mapping[str, list[XmlNode]], name: str, action: str) -> int | None:
+def _size(parent: XmlNode, name: str) -> int | None:
+    """Raises: MalformedXML."""
+    size_bytes = _number(parent, name, _SIZE_MAX)
+    if size_bytes is not None and size_bytes < 0:
+        raise malformed(parent, f"has a negative <{name}>")
+    return size_bytes
+
+
+def _positive(action: XmlNode, name: str) -> int | None:
     """Raises: MalformedXML, InvalidArgument."""
-    number = _number(_text(found, name), _NUMBER_MAX)
+    number = _number(action, name, _NUMBER_MAX)
     if number is not None and number < 1:
-        raise InvalidArgument(message=f"'{name}' for {action} action must be a positive integer")
+        raise InvalidArgument(
+            message=f"'{name}' for {local_name(action)} action must be a positive integer"
+        )
     return number
 
 
@@ -256,7 +267,7 @@ def _render_rule(rule: LifecycleRule) -> str:
             "NoncurrentVersionExpiration",
             {
                 "NewerNoncurrentVersions": rule.newer_noncurrent,
-                "NoncurrentDays": rule.noncurrent_days,
+                "NoncurrentDays": rule.noncurrent_days or None,  # 0: the rule only counts versions
             },
         ),
         ("AbortIncompleteMultipartUpload", {"DaysAfterInitiation": rule.abort_days}),

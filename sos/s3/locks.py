@@ -11,13 +11,11 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.locks import DefaultRetention
 from sos.catalog.model import LockMode, ObjectLock
 from sos.s3.dates import format_iso_ms, parse_iso_ms
-from sos.s3.errors import InvalidArgument, MalformedXML
-from sos.s3.xml import document, element, local_name, parse_document
+from sos.s3.errors import InvalidArgument
+from sos.s3.xml import child_named, child_texts, document, element, malformed, parse_document
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-
-    from sos.s3.xml import XmlNode
 
 MODE_HEADER: Final = "x-amz-object-lock-mode"
 UNTIL_HEADER: Final = "x-amz-object-lock-retain-until-date"
@@ -74,60 +72,35 @@ def lock_headers(lock: ObjectLock) -> list[tuple[str, str]]:
 
 
 # --- documents ----------------------------------------------------------------------------------------
-def _fields(node: XmlNode) -> dict[str, str]:
-    """Raises: MalformedXML, for an element that comes twice."""
-    found: dict[str, str] = {}
-    for child in node:
-        name = local_name(child)
-        if name in found:
-            raise MalformedXML()
-        found[name] = (child.text or "").strip()
-    return found
-
-
-def _only(node: XmlNode, name: str) -> XmlNode:
-    """Raises: MalformedXML."""
-    nodes = [child for child in node if local_name(child) == name]
-    if len(nodes) != 1:
-        raise MalformedXML()
-    return nodes[0]
-
-
 def parse_lock_configuration(data: bytes) -> DefaultRetention | None:
     """The default retention of an ``ObjectLockConfiguration``; None: there is none. Raises: MalformedXML, InvalidArgument."""
-    root = parse_document(data, "ObjectLockConfiguration")
-    found = _fields(root)
-    if found.get("ObjectLockEnabled") != "Enabled":
-        raise MalformedXML()
-    if "Rule" not in found:
+    rule = child_named(parse_document(data, "ObjectLockConfiguration"), "Rule")
+    if rule is None:
         return None
-    fields = _fields(_only(_only(root, "Rule"), "DefaultRetention"))
-    mode = fields.get("Mode", "")
-    if mode not in LockMode.__members__ or ("Days" in fields) == ("Years" in fields):
-        raise MalformedXML()
+    (retention,) = rule
+    fields = child_texts(retention)
+    if ("Days" in fields) == ("Years" in fields):
+        raise malformed(retention, "needs either <Days> or <Years>")
     days = _period(fields, "Days", _DAYS_MAX)
-    return DefaultRetention(LockMode[mode], days, _period(fields, "Years", _YEARS_MAX))
+    return DefaultRetention(LockMode[fields["Mode"]], days, _period(fields, "Years", _YEARS_MAX))
 
 
 def _period(fields: Mapping[str, str], name: str, most: int) -> int:
-    """Raises: MalformedXML, InvalidArgument."""
+    """Raises: InvalidArgument."""
     text = fields.get(name)
     if text is None:
         return 0
-    digits = text.removeprefix("-")
-    if not digits.isascii() or not digits.isdigit():
-        raise MalformedXML()
-    if text != digits or not digits.strip("0"):
+    if text.startswith("-") or not text.strip("0"):
         raise InvalidArgument(
             name, text, message="Default retention period must be a positive integer value."
         )
-    if len(digits) > 9 or int(digits) > most:
+    if len(text) > 9 or int(text) > most:
         raise InvalidArgument(
             name,
             text,
             message=f"Default retention period too large: at most {most} {name.lower()}.",
         )
-    return int(digits)
+    return int(text)
 
 
 def render_lock_configuration(retention: DefaultRetention | None) -> bytes:
@@ -142,14 +115,14 @@ def render_lock_configuration(retention: DefaultRetention | None) -> bytes:
 
 def parse_retention(data: bytes) -> tuple[LockMode | None, int]:
     """Mode and end in ms of a ``Retention``; an empty one lifts it. Raises: MalformedXML."""
-    fields = _fields(parse_document(data, "Retention"))
+    top = parse_document(data, "Retention")
+    fields = child_texts(top)
     if not fields:
         return None, 0
     until_ms = parse_iso_ms(fields.get("RetainUntilDate", ""))
-    mode = fields.get("Mode", "")
-    if mode not in LockMode.__members__ or until_ms is None or until_ms < 0:
-        raise MalformedXML()
-    return LockMode[mode], until_ms
+    if "Mode" not in fields or until_ms is None:
+        raise malformed(top, "needs both <Mode> and <RetainUntilDate>, or neither")
+    return LockMode[fields["Mode"]], until_ms
 
 
 def render_retention(lock: ObjectLock) -> bytes:
@@ -161,10 +134,7 @@ def render_retention(lock: ObjectLock) -> bytes:
 
 def parse_legal_hold(data: bytes) -> bool:
     """The status of a ``LegalHold``. Raises: MalformedXML."""
-    status = _fields(parse_document(data, "LegalHold")).get("Status", "")
-    if status not in _HOLDS:
-        raise MalformedXML()
-    return _HOLDS[status]
+    return _HOLDS[child_texts(parse_document(data, "LegalHold"))["Status"]]
 
 
 def render_legal_hold(lock: ObjectLock) -> bytes:

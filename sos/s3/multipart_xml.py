@@ -18,9 +18,17 @@ from sos.s3.checksums import (
     parse_checksum_element,
 )
 from sos.s3.dates import format_iso
-from sos.s3.errors import InvalidRequest, MalformedXML
+from sos.s3.errors import InvalidRequest
 from sos.s3.listing_xml import encoded, encoder, page_head
-from sos.s3.xml import XmlNode, document, element, local_name, parse_document, render_owner
+from sos.s3.xml import (
+    XmlNode,
+    child_texts,
+    document,
+    element,
+    malformed,
+    parse_document,
+    render_owner,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -30,44 +38,30 @@ if TYPE_CHECKING:
     from sos.s3.operations import ListMultipartUploads, ListParts
 
 _ELEMENT_PREFIX: Final = "Checksum"
-_STANDARD: Final = "<StorageClass>STANDARD</StorageClass>"
 
 
 # --- requests ---------------------------------------------------------------------------------------
 def parse_complete(data: bytes) -> tuple[ListedPart, ...]:
     """The parts of a CompleteMultipartUpload. Raises: MalformedXML, InvalidRequest."""
-    if not data:
-        raise MalformedXML()
-    parts = [
-        _parse_part(child)
-        for child in parse_document(data, "CompleteMultipartUpload")
-        if local_name(child) == "Part"
-    ]
-    if not 1 <= len(parts) <= PARTS_MAX:
-        raise MalformedXML()
-    return tuple(parts)
+    top = parse_document(data, "CompleteMultipartUpload")
+    if len(top) > PARTS_MAX:
+        raise malformed(top, f"has more than {PARTS_MAX} <Part> elements")
+    return tuple(map(_parse_part, top))
 
 
 def _parse_part(node: XmlNode) -> ListedPart:
-    number, etag = None, None
+    found = child_texts(node)
     checksum: Checksum | None = None
-    for child in node:
-        name, text = local_name(child), (child.text or "").strip()
-        if name == "PartNumber":
-            if not text.isascii() or not text.isdigit() or len(text) > 9:
-                raise MalformedXML()
-            number = int(text)
-        elif name == "ETag":
-            etag = text.strip('"')
-        elif name.startswith(_ELEMENT_PREFIX) and name != "ChecksumType":
+    for name, text in found.items():
+        # Some SDKs write an empty element for each algorithm that the upload does not use.
+        if name.startswith(_ELEMENT_PREFIX) and name != "ChecksumType" and text:
             if checksum is not None:
                 raise InvalidRequest(
                     message="Expecting a single checksum for each part in the list of parts."
                 )
             checksum = parse_checksum_element(name, text)
-    if number is None or etag is None:
-        raise MalformedXML()
-    return ListedPart(number=number, etag=etag, checksum=checksum)
+    etag = found["ETag"].strip('"')
+    return ListedPart(number=int(found["PartNumber"]), etag=etag, checksum=checksum)
 
 
 # --- answers ----------------------------------------------------------------------------------------
@@ -183,7 +177,8 @@ def _people(upload: UploadRecord, owner_id: str, others: Mapping[AccountId, str]
     """Who began an upload, and who will own the object; with what it is stored as."""
     initiator_id = others.get(upload.initiator, owner_id)
     owner = render_owner(initiator_id if upload.acl else owner_id)
-    return f"<Initiator><ID>{initiator_id}</ID></Initiator>{owner}{_STANDARD}"
+    storage_class = element("StorageClass", upload.headers.storage_class)
+    return f"<Initiator><ID>{initiator_id}</ID></Initiator>{owner}{storage_class}"
 
 
 def _algorithm_elements(upload: UploadRecord) -> list[str]:

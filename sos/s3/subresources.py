@@ -15,7 +15,7 @@ from sos.s3.errors import (
     ServerSideEncryptionConfigurationNotFoundError,
 )
 from sos.s3.operations import GetSubresource
-from sos.s3.xml import document, local_name, parse_document
+from sos.s3.xml import child_texts, document, parse_document
 
 _EMPTY_ROOTS: Final = {
     "accelerate": "AccelerateConfiguration",
@@ -36,19 +36,21 @@ _NOT_FOUND: Final[dict[str, type[S3Error]]] = {
 
 
 # What a bucket without any configuration is set to, as a PUT may say it: root, and the fields below it.
-_IN_FORCE: Final[dict[str, tuple[str, list[tuple[str, str]]]]] = {
-    "accelerate": ("AccelerateConfiguration", [("Status", "Suspended")]),
-    "logging": ("BucketLoggingStatus", []),
-    "notification": ("NotificationConfiguration", []),
-    "requestPayment": ("RequestPaymentConfiguration", [("Payer", "BucketOwner")]),
+_IN_FORCE: Final[dict[str, tuple[str, dict[str, str]]]] = {
+    "accelerate": ("AccelerateConfiguration", {"Status": "Suspended"}),
+    "logging": ("BucketLoggingStatus", {}),
+    "notification": ("NotificationConfiguration", {}),
+    "requestPayment": ("RequestPaymentConfiguration", {"Payer": "BucketOwner"}),
 }
 
 
 def is_in_force(selector: str, data: bytes) -> bool:
-    """Whether the document of a PUT asks for nothing but what holds anyway. Raises: MalformedXML."""
+    """Whether the document of a PUT asks for nothing but what holds anyway.
+
+    Raises: MalformedXML, NotImplemented.
+    """
     root, fields = _IN_FORCE[selector]
-    asked = [(local_name(node), (node.text or "").strip()) for node in parse_document(data, root)]
-    return asked == fields
+    return child_texts(parse_document(data, root)) == fields
 
 
 def render_subresource(operation: GetSubresource) -> bytes:

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from sos.packing import pack, unpack
-from sos.s3.errors import BadRequest, InvalidArgument, InvalidTag, InvalidURI, MalformedXML
+from sos.s3.errors import BadRequest, InvalidArgument, InvalidTag, InvalidURI
 from sos.s3.head import percent_decode
-from sos.s3.xml import XmlNode, document, element, local_name, parse_document
+from sos.s3.xml import XmlNode, child_texts, document, element, parse_document
 
 Tags = tuple[tuple[str, str], ...]
 
@@ -56,23 +56,13 @@ def _unreadable(text: str) -> InvalidArgument:
 
 def parse_tagging(data: bytes, count_max: int) -> Tags:
     """The tags of a ``Tagging`` document. Raises: MalformedXML, InvalidTag, BadRequest."""
-    sets = [child for child in parse_document(data, "Tagging") if local_name(child) == "TagSet"]
-    if len(sets) != 1:
-        raise MalformedXML()
-    return parse_tag_nodes(sets[0], count_max)
+    (tag_set,) = parse_document(data, "Tagging")
+    return parse_tag_nodes(tag_set, count_max)
 
 
 def parse_tag_nodes(nodes: Iterable[XmlNode], count_max: int) -> Tags:
-    """The tags of a list of ``Tag`` elements. Raises: as ``parse_tagging``."""
-    tags = []
-    for node in nodes:
-        if local_name(node) != "Tag":
-            raise MalformedXML()
-        found = {local_name(child): child.text or "" for child in node}
-        if found.keys() != {"Key", "Value"}:
-            raise MalformedXML()
-        tags.append((found["Key"], found["Value"]))
-    return check_tags(tags, count_max)
+    """The tags of ``Tag`` elements that passed the schema. Raises: InvalidTag, BadRequest."""
+    return check_tags([(tag["Key"], tag["Value"]) for tag in map(child_texts, nodes)], count_max)
 
 
 def check_tags(tags: Iterable[tuple[str, str]], count_max: int) -> Tags:

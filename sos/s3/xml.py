@@ -6,9 +6,10 @@ Source: s3.md 1.0, 2.5, 9 (S3 API, response elements). Answers are built by hand
 
 from __future__ import annotations
 
+import codecs
 import re
 from base64 import b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final, TypeAlias
@@ -31,19 +32,23 @@ from sos.s3.head import printable
 from sos.s3.listing import BucketPage
 from sos.s3.operations import ListBuckets
 from sos.s3.refusals import Subject, s3_error_for
+from sos.s3.xml_schema import SCHEMAS, Element
+from sos.text_input import decode_text
 
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
-_ATTRIBUTE: Final = re.compile(rb"=[\s\0]*+[\"']")
-# How a document begins whose markup is written in ASCII's own bytes: not UTF-7 or EBCDIC (XML 1.0, appendix F).
-_COUNTABLE: Final = re.compile(
-    rb"(?:\xef\xbb\xbf|\xff\xfe|\xfe\xff)?[\s\0]*+<"
-    rb"(?!\?xml[^>]*?encoding\s*=\s*[\"'](?!utf-?(?:8|16)|(?:us-)?ascii|iso-8859-|latin|windows-))",
-    re.IGNORECASE,
+_ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")
+_BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_PROLOG: Final = re.compile(rb"(\s*+)(<\?xml\s[^>]*+>)")
+_DECLARED_ENCODING: Final = re.compile(rb"encoding\s*+=\s*+[\"']([^\"']*+)")
+_SINGLE_BYTE_ENCODINGS: Final = re.compile(
+    rb"(?:us-)?ascii|(?:iso-8859-|latin-?|windows-)[0-9]{1,4}"
 )
+_UNICODE_ENCODINGS: Final = re.compile(rb"utf-?(?:8|16|32)(?:le|be)?")
+_EXCERPT_CHARS_MAX: Final = 120  # of a name or value from the document, in an error message
 # Of one field of an error: an ordinary canonical request fits in hexadecimal.
 _QUOTED_CHARS_MAX: Final = 12_000
 
@@ -84,9 +89,21 @@ class DeleteRequest:
     entries: tuple[DeleteEntry, ...]
 
 
-def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> etree._Element:
-    """The root element. No DTD, no entities, no network; namespace optional. Raises: MalformedXML."""
+def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> XmlNode:
+    """Parse a request document and check it against the schema of ``root``.
+
+    The returned tree has canonical element names and values. Namespaces are ignored. DTDs and
+    entities are refused.
+
+    Raises: MalformedXML, NotImplemented.
+    """
+    data = _to_utf8(data)
+    if b"<!DOCTYPE" in data:  # checked before parsing, so that no entity is ever expanded
+        raise _malformed_document("a DOCTYPE is not allowed")
+    if not _is_small(data, tags_max):
+        raise _malformed_document(f"the document has more than {tags_max} tags or attributes")
     parser = etree.XMLParser(
+        encoding="utf-8",  # overrides the XML declaration
         resolve_entities=False,
         no_network=True,
         load_dtd=False,
@@ -94,65 +111,208 @@ def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> etre
         remove_comments=True,
         remove_pis=True,
     )
-    if b"<!DOCTYPE" in data:  # before anything could expand; other encodings are caught below
-        raise MalformedXML()
-    if not _is_small(data, tags_max):
-        raise MalformedXML()
     try:
         top = etree.fromstring(data, parser)
     except (etree.XMLSyntaxError, ValueError) as error:
-        raise MalformedXML() from error
-    if top.getroottree().docinfo.internalDTD is not None or local_name(top) != root:
-        raise MalformedXML()
+        cause = str(error).partition(" (<string>")[0]
+        raise _malformed_document(cause[: 2 * _EXCERPT_CHARS_MAX]) from error
+    schema = SCHEMAS[root]
+    if local_name(top) not in (root, *schema.aliases):
+        raise malformed(top, f"is not the root element of this request; expected <{root}>")
+    _check_group(top, schema)
     return top
+
+
+def _to_utf8(data: bytes) -> bytes:
+    """The document in UTF-8, so that its markup can be counted before it is parsed.
+
+    The bytes decide which Unicode encoding a document has, because editors and shells convert a
+    file without updating its declaration. Whitespace before the declaration moves behind it, which
+    keeps the line numbers.
+
+    Raises: MalformedXML.
+    """
+    is_unicode = data.startswith(_BYTE_ORDER_MARKS) or b"\0" in data[:4]
+    if is_unicode:
+        try:
+            data = decode_text(data).encode()
+        except ValueError as error:
+            raise _malformed_document(str(error)) from error
+    prolog = _PROLOG.match(data)
+    if prolog is None:
+        return data
+    blanks, declaration = prolog.groups()
+    if blanks:
+        data = declaration + blanks + data[prolog.end() :]
+    declared = _DECLARED_ENCODING.search(declaration)
+    if is_unicode or declared is None or _UNICODE_ENCODINGS.fullmatch(declared[1].lower()):
+        return data
+    if not _SINGLE_BYTE_ENCODINGS.fullmatch(declared[1].lower()):
+        raise _malformed_document("the declared encoding is not supported; use UTF-8")
+    try:
+        return data.decode(declared[1].decode()).encode()
+    except (LookupError, UnicodeDecodeError) as error:
+        raise _malformed_document("the text is not in its declared encoding; use UTF-8") from error
 
 
 def _is_small(data: bytes, tags_max: int) -> bool:
     """Whether its tree has at most so many elements, and as many attributes: each takes thirty times its bytes."""
-    if not _COUNTABLE.match(data) or data.count(b"<") > tags_max:
+    if data.count(b"<") > tags_max:
         return False
     return next(islice(_ATTRIBUTE.finditer(data), tags_max, None), None) is None
 
 
-def local_name(node: etree._Element) -> str:
+def _check_group(node: XmlNode, schema: Element) -> None:
+    """Check an element that holds other elements, and make their names and values canonical.
+
+    This loop runs for each of up to 10,000 parts, so leaves are checked inline.
+
+    Raises: MalformedXML, NotImplemented.
+    """
+    children = schema.children
+    assert children is not None, "the schema describes a leaf"
+    if node.keys():
+        _check_attributes(node)
+    if (text := node.text) and not text.isspace():
+        raise _stray_text(node, text, schema)
+    seen = set()
+    for child in node:
+        name = child.tag.rpartition("}")[2]
+        if name not in children:
+            name = child.tag = _resolve_alias(child, schema)
+        rule = children[name]
+        if name in seen and not rule.is_repeatable:
+            raise malformed(child, "is repeated; it may occur only once here")
+        seen.add(name)
+        if rule.children is not None:
+            _check_group(child, rule)
+        elif rule.missing_feature or rule.is_minio_extension:
+            raise _unsupported(child, rule)
+        else:
+            if len(child):
+                raise malformed(child[0], f"is not allowed here; <{name}> holds only text")
+            if child.keys():
+                _check_attributes(child)
+            if rule.read is not None:
+                text = child.text or ""
+                value = rule.read(text.strip())
+                if value is None:
+                    raise malformed(child, f"is {_excerpt(text)!r}; expected {rule.expected}")
+                if value != text:
+                    child.text = value
+        if (text := child.tail) and not text.isspace():
+            raise _stray_text(node, text, schema)
+    if not seen >= schema.required_children:
+        raise malformed(node, f"needs a <{min(schema.required_children - seen)}> element")
+
+
+def _check_attributes(node: XmlNode) -> None:
+    """S3 defines only attributes with a namespace, such as ``xsi:type``. Raises: MalformedXML."""
+    for name in map(str, node.attrib):
+        if not name.startswith("{"):
+            raise malformed(node, f"has the unknown attribute {_excerpt(name)!r}")
+
+
+def _resolve_alias(node: XmlNode, parent: Element) -> str:
+    """The canonical name of an element that ``parent`` does not list. Raises: MalformedXML."""
+    name = local_name(node)
+    children = parent.children or {}
+    for known, rule in children.items():
+        if name in rule.aliases:
+            return known
+    for known in children:
+        if name.lower() == known.lower():
+            raise malformed(node, f"is unknown; names are case-sensitive, write <{known}>")
+    raise malformed(node, f"is unknown or misplaced; {_expected_children(parent)}")
+
+
+def _expected_children(schema: Element) -> str:
+    names = [
+        f"<{name}>"
+        for name, rule in (schema.children or {}).items()
+        if not rule.missing_feature and not rule.is_minio_extension
+    ]
+    return f"expected one of {', '.join(names)}" if names else "expected no content"
+
+
+def _stray_text(node: XmlNode, text: str, schema: Element) -> MalformedXML:
+    return malformed(node, f"has the stray text {_excerpt(text)!r}; {_expected_children(schema)}")
+
+
+def _unsupported(node: XmlNode, rule: Element) -> S3Error:
+    if rule.is_minio_extension:
+        return malformed(node, "is a MinIO extension that SOS does not implement")
+    message = f"{rule.missing_feature} are not implemented: {_position(node)}"
+    return FeatureNotImplemented(local_name(node), rule.missing_feature, message=message)
+
+
+def malformed(node: XmlNode, problem: str) -> MalformedXML:
+    """The error for an invalid element. ``problem`` continues a sentence about the element."""
+    return _malformed_document(f"{_position(node)} {problem}")
+
+
+def _malformed_document(cause: str) -> MalformedXML:
+    return MalformedXML(message=f"{MalformedXML.default_message}: {cause}")
+
+
+def _position(node: XmlNode) -> str:
+    """``<Days> at line 7 (/LifecycleConfiguration/Rule[2]/Expiration/Days)``."""
+    path = "".join(reversed([f"/{_path_step(each)}" for each in (node, *node.iterancestors())]))
+    return f"<{_excerpt(local_name(node))}> at line {node.sourceline} ({path})"
+
+
+def _path_step(node: XmlNode) -> str:
+    name, parent = local_name(node), node.getparent()
+    namesakes = [node] if parent is None else list(children_named(parent, name))
+    index = f"[{namesakes.index(node) + 1}]" if len(namesakes) > 1 else ""
+    return _excerpt(name) + index
+
+
+def _excerpt(text: str) -> str:
+    return text.strip()[:_EXCERPT_CHARS_MAX]
+
+
+def local_name(node: XmlNode) -> str:
     """An element's name without its namespace."""
-    tag = node.tag
-    return tag.rpartition("}")[2] if isinstance(tag, str) else ""
+    return node.tag.rpartition("}")[2]
+
+
+def children_named(node: XmlNode, name: str) -> Iterator[XmlNode]:
+    """The child elements with this name, in any namespace."""
+    return node.iterchildren(f"{{*}}{name}")
+
+
+def child_named(node: XmlNode, name: str) -> XmlNode | None:
+    """The child element with this name, for a name that the schema allows once."""
+    return next(children_named(node, name), None)
+
+
+def child_texts(node: XmlNode) -> dict[str, str]:
+    """The text of each child element, by name."""
+    return {child.tag.rpartition("}")[2]: child.text or "" for child in node}
 
 
 def parse_delete(data: bytes) -> DeleteRequest:
-    """Read the body of a DeleteObjects (s3.md 1.1.7). Raises: MalformedXML, KeyTooLongError, NotImplemented."""
-    quiet = False
-    entries = []
-    for child in parse_document(data, "Delete", tags_max=_TAGS_OF_ENTRY_MAX * DELETE_KEYS_MAX):
-        name = local_name(child)
-        if name == "Object":
-            entries.append(_parse_entry(child))
-        elif name == "Quiet":
-            quiet = (child.text or "").strip().lower() == "true"
-    if not 1 <= len(entries) <= DELETE_KEYS_MAX:
-        raise MalformedXML()
-    return DeleteRequest(quiet=quiet, entries=tuple(entries))
+    """Read the body of a DeleteObjects. Raises: MalformedXML, KeyTooLongError, NotImplemented."""
+    top = parse_document(data, "Delete", tags_max=_TAGS_OF_ENTRY_MAX * DELETE_KEYS_MAX)
+    entries = tuple(map(_parse_entry, children_named(top, "Object")))
+    if len(entries) > DELETE_KEYS_MAX:
+        raise malformed(top, f"has more than {DELETE_KEYS_MAX} <Object> elements")
+    quiet = child_named(top, "Quiet")
+    return DeleteRequest(quiet=quiet is not None and quiet.text == "true", entries=entries)
 
 
-def _parse_entry(node: etree._Element) -> DeleteEntry:
-    found: dict[str, str] = {}
-    for child in node:
-        name = local_name(child)
-        if name in ("Size", "LastModifiedTime"):
-            raise FeatureNotImplemented(name, "Conditional deletes by size or time")
-        if name in found:
-            raise MalformedXML()
-        found[name] = child.text or ""
-    key = found.get("Key", "")
+def _parse_entry(node: XmlNode) -> DeleteEntry:
+    found = child_texts(node)
+    key = found["Key"]
     if not key:
-        raise MalformedXML()
+        raise malformed(node, "has an empty <Key>")
     if len(key) * 4 > KEY_BYTES_MAX and len(key.encode()) > KEY_BYTES_MAX:
         raise KeyTooLongError(str(len(key.encode())), str(KEY_BYTES_MAX))
     etag = found.get("ETag")
     return DeleteEntry(
         key=key,
-        etag=etag.strip().strip('"') if etag is not None else None,
+        etag=etag.strip('"') if etag is not None else None,
         version_id=found.get("VersionId"),
     )
 
@@ -212,21 +372,10 @@ def render_location(region: str) -> bytes:
 
 def parse_versioning(data: bytes) -> Versioning:
     """The state that a VersioningConfiguration asks for. Raises: MalformedXML, NotImplemented (MFA delete)."""
-    state = None
-    for child in parse_document(data, "VersioningConfiguration"):
-        name, text = local_name(child), (child.text or "").strip()
-        if name == "Status":
-            state = _VERSIONING.get(text)
-            if state is None:
-                raise MalformedXML()
-        elif name == "MfaDelete":
-            if text not in ("Enabled", "Disabled"):
-                raise MalformedXML()
-            if text == "Enabled":
-                raise FeatureNotImplemented("MfaDelete", "VersioningConfiguration")
-    if state is None:
-        raise MalformedXML()
-    return state
+    found = child_texts(parse_document(data, "VersioningConfiguration"))
+    if found.get("MfaDelete") == "Enabled":
+        raise FeatureNotImplemented("MfaDelete", "VersioningConfiguration")
+    return _VERSIONING[found["Status"]]
 
 
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}

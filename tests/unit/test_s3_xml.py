@@ -77,10 +77,10 @@ def order(body: bytes) -> list[str]:
 
 # --- requests ---------------------------------------------------------------------------------------
 def test_delete_document() -> None:
-    """1.1.7, 2.5: keys are XML text, in any order of elements, with or without namespace; unknown elements are ignored."""
+    """1.1.7, 2.5: keys are XML text, in any order of elements, with or without namespace."""
     body = (
         f'<?xml version="1.0"?><Delete xmlns="{NAMESPACE}"><Object><ETag>"e"</ETag><Key>a%2Fb</Key></Object>'
-        "<!-- c --><Quiet>true</Quiet><Object><Key> c&#13;&amp;\n</Key><VersionId>v</VersionId><X/></Object></Delete>"
+        "<!-- c --><Quiet>true</Quiet><Object><Key> c&#13;&amp;\n</Key><VersionId>v</VersionId></Object></Delete>"
     )
     assert parse_delete(body.encode()) == DeleteRequest(
         quiet=True,
@@ -441,13 +441,7 @@ def test_contents_of_the_truth() -> None:
     ("selector", "document", "is_true"),
     [
         ("notification", f'<NotificationConfiguration xmlns="{NAMESPACE}"/>', True),
-        (
-            "notification",
-            "<NotificationConfiguration><TopicConfiguration/></NotificationConfiguration>",
-            False,
-        ),
         ("logging", "<BucketLoggingStatus></BucketLoggingStatus>", True),
-        ("logging", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>", False),
         (
             "requestPayment",
             "<RequestPaymentConfiguration><Payer>BucketOwner</Payer></RequestPaymentConfiguration>",
@@ -473,6 +467,20 @@ def test_contents_of_the_truth() -> None:
 def test_the_truth_may_be_repeated(selector: str, document: str, is_true: bool) -> None:
     """What asks for nothing is no refusal: terraform and consoles clear a configuration that way."""
     assert is_in_force(selector, document.encode()) is is_true
+
+
+@pytest.mark.parametrize(
+    ("selector", "document"),
+    [
+        ("logging", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"),
+        (
+            "notification",
+            "<NotificationConfiguration><TopicConfiguration/></NotificationConfiguration>",
+        ),
+    ],
+)
+def test_logging_and_notifications_are_not_implemented(selector: str, document: str) -> None:
+    assert refusal(is_in_force, selector, document.encode()).status == 501
 
 
 def test_truth_about_one_configuration() -> None:
