@@ -34,7 +34,9 @@ ARN_PREFIX: Final = "arn:aws:s3:::"
 _VERSIONS: Final = ("2012-10-17", "2008-10-17")
 _WITH_VARIABLES: Final = "2012-10-17"
 _ACCOUNT: Final = re.compile(r"(?:arn:aws:iam::)?(\d{12})(?::root)?", re.ASCII)
-_STATEMENT_FIELDS: Final = frozenset(
+POLICY_FIELDS: Final = frozenset({"Version", "Id", "Statement"})
+PRINCIPAL_FIELDS: Final = frozenset({"AWS", "CanonicalUser"})
+STATEMENT_FIELDS: Final = frozenset(
     {
         *("Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction"),
         *("Resource", "NotResource", "Condition"),
@@ -135,21 +137,14 @@ def _any_matches(patterns: tuple[Pattern, ...], text: str) -> bool:
 # --- parsing --------------------------------------------------------------------------------------
 def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
     """The policy of ``bucket``. Raises: PolicyTooLarge, MalformedPolicy."""
-    if len(data) > POLICY_BYTES_MAX:
-        raise PolicyTooLarge
+    document = _checked(load_policy_json(data), POLICY_FIELDS)
     if data.count(b"?") > _QUESTION_MARKS_MAX:
         raise MalformedPolicy(message="The policy has too many wildcards")
-    if not data.lstrip().startswith(b"{"):
-        raise MalformedPolicy(message="Policies must be valid JSON and the first byte must be '{'")
-    try:
-        document = json.loads(data.decode(), object_pairs_hook=_object)
-        json.dumps(document, ensure_ascii=False).encode()  # half a character fits in no answer
-    except (ValueError, RecursionError) as error:
-        raise MalformedPolicy(message="This policy contains invalid Json") from error
-    document = _checked(document, frozenset({"Version", "Id", "Statement"}))
     version = document.get("Version", "2008-10-17")
     if version not in _VERSIONS:
-        raise MalformedPolicy(message="The policy must contain a valid version string")
+        raise MalformedPolicy(
+            message=f"The policy must contain a valid version string, not {version!r}"
+        )
     if not isinstance(document.get("Id", ""), str):
         raise MalformedPolicy(message="Policy has an invalid Id")
     statements = document.get("Statement")
@@ -163,11 +158,31 @@ def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
     return Policy(statements=parsed, asks_for=keys)
 
 
+def load_policy_json(data: bytes) -> dict[str, Any]:
+    """The JSON object of a policy in UTF-8. Raises: PolicyTooLarge, MalformedPolicy."""
+    if len(data) > POLICY_BYTES_MAX:
+        raise PolicyTooLarge
+    if not data.lstrip().startswith(b"{"):
+        raise MalformedPolicy(message="Policies must be valid JSON and the first byte must be '{'")
+    try:
+        document: dict[str, Any] = json.loads(data.decode(), object_pairs_hook=_object)
+        json.dumps(document, ensure_ascii=False).encode()  # half a character fits in no answer
+    except json.JSONDecodeError as error:
+        raise MalformedPolicy(message=f"This policy contains invalid Json: {error}") from error
+    except (ValueError, RecursionError) as error:
+        raise MalformedPolicy(message="This policy contains invalid Json") from error
+    return document
+
+
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """A name twice would mean one thing to its writer and another to us."""
-    found = dict(pairs)
-    if len(found) != len(pairs):
-        raise ValueError("a name stands twice in an object")
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in found:
+            raise MalformedPolicy(
+                message=f"This policy contains invalid Json: {name!r} is repeated"
+            )
+        found[name] = value
     return found
 
 
@@ -181,13 +196,13 @@ def _checked(document: object, known: frozenset[str]) -> dict[str, Any]:
 
 
 def _parse_statement(row: object, bucket: str) -> Statement:
-    row = _checked(row, _STATEMENT_FIELDS)
+    row = _checked(row, STATEMENT_FIELDS)
     if not isinstance(row.get("Sid", ""), str):
         raise MalformedPolicy(message="Policy has an invalid Sid")
     try:
         effect = Effect(row.get("Effect"))
     except ValueError as error:
-        raise MalformedPolicy(message=f"Invalid effect: {row.get('Effect')}") from error
+        raise MalformedPolicy(message=f"Invalid effect: {row.get('Effect')!r}") from error
     principal, is_not_principals = _one_of(row, "Principal")
     actions, is_not_actions = _one_of(row, "Action")
     resources, is_not_resources = _one_of(row, "Resource")
@@ -197,8 +212,9 @@ def _parse_statement(row: object, bucket: str) -> Statement:
         _check_resource(text, bucket)
     if not is_not_actions and not is_not_resources:
         _check_actions(action_texts, resource_texts, bucket)
-    elif not all(any(_actions_of(text)) for text in action_texts):
-        raise MalformedPolicy(message="Policy has invalid action")
+    else:
+        for text in action_texts:
+            _check_action_exists(text)
     return Statement(
         effect=effect,
         principals=_parse_principal(principal),
@@ -233,7 +249,7 @@ def _parse_principal(value: object) -> frozenset[str] | None:
     """Accounts by number or canonical id; None: everybody."""
     if value == "*":
         return None
-    if not isinstance(value, dict) or not value or not value.keys() <= {"AWS", "CanonicalUser"}:
+    if not isinstance(value, dict) or not value or not value.keys() <= PRINCIPAL_FIELDS:
         raise MalformedPolicy(message="Invalid principal in policy")
     names: set[str] = set()
     for kind, given in value.items():
@@ -243,7 +259,7 @@ def _parse_principal(value: object) -> frozenset[str] | None:
             form = _ACCOUNT if kind == "AWS" else CANONICAL_ID
             found = form.fullmatch(text)
             if found is None:
-                raise MalformedPolicy(message="Invalid principal in policy")
+                raise MalformedPolicy(message=f"Invalid principal in policy: {text!r}")
             names.add(found[form.groups])
     return frozenset(names)
 
@@ -252,7 +268,7 @@ def _check_resource(text: str, bucket: str) -> None:
     """A policy speaks of its own bucket alone."""
     name = text.removeprefix(ARN_PREFIX).partition("/")[0]
     if not text.startswith(ARN_PREFIX) or not Pattern(name).matches(bucket):
-        raise MalformedPolicy(message="Policy has invalid resource")
+        raise MalformedPolicy(message=f"Policy has invalid resource: {text!r}")
 
 
 def _check_actions(actions: list[str], resources: list[str], bucket: str) -> None:
@@ -263,9 +279,15 @@ def _check_actions(actions: list[str], resources: list[str], bucket: str) -> Non
     for text in dict.fromkeys(actions):
         if any(on_objects if ACTIONS[each] is OBJECT else on_bucket for each in _actions_of(text)):
             continue
-        if not any(_actions_of(text)):
-            raise MalformedPolicy(message="Policy has invalid action")
-        raise MalformedPolicy(message="Action does not apply to any resource(s) in statement")
+        _check_action_exists(text)
+        raise MalformedPolicy(
+            message=f"Action does not apply to any resource(s) in statement: {text!r}"
+        )
+
+
+def _check_action_exists(text: str) -> None:
+    if not any(_actions_of(text)):
+        raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
 
 
 def _actions_of(text: str) -> Iterator[str]:
