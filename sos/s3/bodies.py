@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from sos.limits import OBJECT_BYTES_MAX
@@ -33,6 +34,8 @@ def plan_object(headers: Mapping[str, str], payload: Payload, settings: S3Settin
     """How to read the body of a PutObject (s3.md 2.6). Raises: MissingContentLength, NotImplemented, EntityTooLarge."""
     if payload.is_chunked:
         size_bytes: int | None = _parse_length(headers.get("x-amz-decoded-content-length", ""))
+        if settings.minio_compat:
+            payload = replace(payload, allows_small_chunks=True)
     else:
         size_bytes = _plain_length(headers, settings)
     if size_bytes is not None and size_bytes > OBJECT_BYTES_MAX:
@@ -65,7 +68,11 @@ def plan_document(
 def _plain_length(headers: Mapping[str, str], settings: S3Settings) -> int | None:
     if "transfer-encoding" in headers:
         if not settings.superset:
-            raise FeatureNotImplemented("Transfer-Encoding")
+            raise FeatureNotImplemented(
+                "Transfer-Encoding",
+                message=f"{FeatureNotImplemented.default_message}: Transfer-Encoding. Send"
+                " Content-Length, or start the server with --s3-superset true or --s3-compat minio.",
+            )
         return None
     return _parse_length(headers.get("content-length", ""))
 

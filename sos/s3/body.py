@@ -81,6 +81,7 @@ class Upload:
                 decoded_bytes=plan.size_bytes,
                 trailer_name=plan.digests.trailer,
                 signing=ChunkSigning.continue_from(exchange.verified),
+                allows_small_chunks=plan.payload.allows_small_chunks,
             )
 
     def digests(self) -> UploadDigests:

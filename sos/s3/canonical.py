@@ -24,19 +24,43 @@ def canonical_requests(
 
     ``signed_headers``: lower case, in order; ``payload``: the value of ``x-amz-content-sha256``.
     """
-    path = head.path.encode("utf-8", "surrogateescape")
     query = _canonical_query(head).encode()
     signed = ";".join(signed_headers).encode()
     method = head.method.encode()
     tail = payload.encode()
-    paths = [path]
-    if _ODD_IN_PATH.search(head.path):  # clients differ on what they encode beyond these
-        encoded = quote(unquote_to_bytes(path), safe="/-._~").encode()
-        if encoded != path:
-            paths.append(encoded)
+    paths = canonical_paths(head)
     for headers in _canonical_headers(head, signed_headers):
         for path in paths:
             yield b"\n".join((method, path, query, headers, signed, tail))
+
+
+def canonical_paths(head: RequestHead) -> list[bytes]:
+    """The path as sent, and re-encoded if that differs: clients disagree on what to escape."""
+    path = head.path.encode("utf-8", "surrogateescape")
+    if _ODD_IN_PATH.search(head.path):
+        encoded = quote(unquote_to_bytes(path), safe="/-._~").encode()
+        if encoded != path:
+            return [path, encoded]
+    return [path]
+
+
+def with_removed_headers(
+    head: RequestHead, signed_headers: tuple[str, ...], *, minio_compat: bool
+) -> Iterator[RequestHead]:
+    """The heads that the client may have signed before a proxy removed hop-by-hop headers.
+
+    Each of these headers has one possible value, and neither affects what is stored.
+    """
+    removed = set(signed_headers) - head.headers.keys()
+    base = {}
+    if minio_compat and "transfer-encoding" in removed:
+        base["transfer-encoding"] = "chunked"
+    choices = [base] if base else []
+    if "expect" in removed:
+        choices += [base | {"expect": value} for value in ("100-continue", "100-Continue")]
+    for restored in choices:
+        raw = [(name, value.encode()) for name, value in restored.items()]
+        yield head._replace(headers=head.headers | restored, raw_headers=head.raw_headers + raw)
 
 
 def _canonical_query(head: RequestHead) -> str:

@@ -157,7 +157,7 @@ def parse_digests(headers: Mapping[str, str], payload: Payload) -> DigestPlan:
         raise InvalidRequest(
             message="Expecting a single x-amz-checksum- header. A header and a trailer are not allowed."
         )
-    if "x-amz-sdk-checksum-algorithm" in headers:
+    if headers.get("x-amz-sdk-checksum-algorithm"):
         _check_sdk_algorithm(headers["x-amz-sdk-checksum-algorithm"])
         if found is None and trailer is None:
             raise InvalidRequest(
@@ -212,7 +212,7 @@ def _parse_trailer_name(headers: Mapping[str, str], payload: Payload) -> str | N
     """The trailer that will follow the body, if any (s3.md 3.2, 11)."""
     text = headers.get("x-amz-trailer")
     mode = payload.mode
-    if text is None:
+    if not text:
         if mode is PayloadMode.CHUNKED_SIGNED_TRAILER:
             raise MalformedTrailerError()
         return None

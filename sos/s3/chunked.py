@@ -19,9 +19,13 @@ from sos.s3.errors import (
     MalformedTrailerError,
     SignatureDoesNotMatch,
 )
-from sos.s3.sigv4 import EMPTY_SHA256, PayloadMode, SigningKey, Verified
+from sos.s3.sigv4 import EMPTY_SHA256, SigningKey, Verified
 
 CHUNK_BYTES_MIN: Final = 8192  # of every chunk but the last (SigV4: sigv4-streaming)
+# Where small chunks are allowed, these bound the CPU time that a byte of the object can cost.
+SMALL_CHUNKS_FREE: Final = 4096
+CHUNK_BYTES_MEAN_MIN: Final = 32  # of the chunks beyond SMALL_CHUNKS_FREE
+_VIEWS_MAX: Final = 64  # More pieces are joined, because a view takes about 200 bytes.
 SIZE_LINE_BYTES_MAX: Final = 128
 TRAILER_BYTES_MAX: Final = 1024  # one checksum and one signature
 
@@ -44,8 +48,7 @@ class ChunkSigning:
     @classmethod
     def continue_from(cls, verified: Verified) -> ChunkSigning | None:
         """The chain for this request, or ``None`` if its chunks are not signed."""
-        mode = verified.payload.mode
-        if mode not in (PayloadMode.CHUNKED_SIGNED, PayloadMode.CHUNKED_SIGNED_TRAILER):
+        if not verified.payload.has_signed_chunks:
             return None
         return cls(
             signing_key=verified.signing_key,
@@ -59,10 +62,17 @@ class AwsChunkedDecoder:
     """Feed it the body as it arrives; it hands the object's bytes on. Unusable after an error."""
 
     def __init__(
-        self, *, decoded_bytes: int, trailer_name: str | None, signing: ChunkSigning | None
+        self,
+        *,
+        decoded_bytes: int,
+        trailer_name: str | None,
+        signing: ChunkSigning | None,
+        allows_small_chunks: bool = False,
     ) -> None:
         """``decoded_bytes``: ``x-amz-decoded-content-length``. ``trailer_name``: the one announced, lower case."""
+        self._decoded_bytes = decoded_bytes
         self._undecoded = decoded_bytes
+        self._allows_small_chunks = allows_small_chunks
         self._trailer_name = trailer_name
         self._signing = signing
         self._previous = signing.seed_signature if signing else ""
@@ -95,7 +105,7 @@ class AwsChunkedDecoder:
                     self._end_chunk()
             else:
                 position = self._state(data, position)
-        return pieces
+        return pieces if len(pieces) <= _VIEWS_MAX else [memoryview(b"".join(pieces))]
 
     def finish(self) -> str | None:
         """Judge the end of the body. Returns: the value of the announced trailer.
@@ -155,14 +165,31 @@ class AwsChunkedDecoder:
             self._state = self._read_trailer
             return
         if self._small_chunk:
-            raise InvalidChunkSizeError(str(self._chunk_count - 1), str(self._small_chunk))
-        if size < CHUNK_BYTES_MIN:
-            self._small_chunk = size
+            self._check_small_chunk()
+        self._small_chunk = size if size < CHUNK_BYTES_MIN else 0
         if size > self._undecoded:
             raise IncompleteBody(message="The body is longer than x-amz-decoded-content-length.")
         self._undecoded -= size
         self._remaining = size
         self._state = self._read_data_end
+
+    def _check_small_chunk(self) -> None:
+        """The previous chunk was small, and was not the last. Raises: InvalidChunkSizeError."""
+        count = self._chunk_count - 1
+        received_bytes = self._decoded_bytes - self._undecoded
+        if not self._allows_small_chunks:
+            message = (
+                f"{InvalidChunkSizeError.default_message}."
+                " A server started with --s3-compat minio accepts smaller chunks."
+            )
+        elif received_bytes < (count - SMALL_CHUNKS_FREE) * CHUNK_BYTES_MEAN_MIN:
+            message = (
+                f"Beyond the first {SMALL_CHUNKS_FREE}, chunks must have an average size of at"
+                f" least {CHUNK_BYTES_MEAN_MIN} bytes."
+            )
+        else:
+            return
+        raise InvalidChunkSizeError(str(count), str(self._small_chunk), message=message)
 
     def _end_chunk(self) -> None:
         if self._signing is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, date, datetime
+from email.utils import parsedate_to_datetime
 from functools import lru_cache
 from typing import Final
 
@@ -29,6 +30,7 @@ _AMZ_FORM: Final = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z", re.ASC
 _HTTP_DATE_CHARS_MAX: Final = 33  # Wednesday, 06-Nov-94 08:49:37 GMT
 _AMZ_DATE_CHARS: Final = 16
 _ISO_CHARS_MAX: Final = 40
+_MAIL_DATE_CHARS_MAX: Final = 48
 _LAST_MS: Final = 253_402_300_799_999
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 
@@ -63,6 +65,23 @@ def parse_amz_date(text: str) -> int | None:
 def _parse_amz_date(text: str) -> int | None:
     found = _AMZ_FORM.fullmatch(text)
     return None if found is None else _seconds(*map(int, found.groups()))
+
+
+def parse_request_date(text: str) -> int | None:
+    """Seconds since the epoch of ``x-amz-date`` or ``Date``, or ``None``.
+
+    Signature Version 2 clients also send the RFC 5322 form, with a zone such as ``+0000``.
+    """
+    seconds = parse_amz_date(text)
+    if seconds is None:
+        seconds = parse_http_date(text)
+    if seconds is not None or len(text) > _MAIL_DATE_CHARS_MAX:
+        return seconds
+    try:
+        moment = parsedate_to_datetime(text)
+        return int(moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
 
 
 def _seconds(year: int, month: int, day: int, hour: int, minute: int, second: int) -> int | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from typing import Final
+from urllib.parse import unquote
 
 from sos.s3.errors import (
     InvalidArgument,
@@ -17,7 +18,7 @@ from sos.s3.errors import (
 
 FIELD_BYTES_MAX: Final = 20 * 1024  # of all fields before the file, with their headers
 _BOUNDARY: Final = re.compile(r'boundary=(?:"([^"]{1,70})"|([^\s";,]{1,70}))', re.IGNORECASE)
-_PARAMETER: Final = re.compile(r';\s*(name|filename)="((?:[^"\\]|\\.)*)"', re.IGNORECASE)
+_PARAMETER: Final = re.compile(r';\s*([\w*-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^";]*))')
 
 
 def parse_boundary(content_type: str) -> bytes:
@@ -36,9 +37,8 @@ class FormParser:
         self.file_name = ""
         self.in_file = False
         self.file_ended = False
-        self._start = b"--" + boundary
         self._end = b"\r\n--" + boundary
-        self._buffer = b""
+        self._buffer = b"\r\n"  # so that a boundary at the very start looks like any other
         self._taken = 0  # bytes of fields
         self._begun = False
         self._part: tuple[str, str | None] | None = None  # of the field under way
@@ -72,11 +72,11 @@ class FormParser:
     def _take_field(self) -> bool:
         """Whether one more part was read from the buffer."""
         if not self._begun:
-            if len(self._buffer) < len(self._start):
+            preamble, mark, rest = self._buffer.partition(self._end)
+            if not mark:
                 return False
-            if not self._buffer.startswith(self._start):
-                raise MalformedPOSTRequest
-            self._buffer = self._buffer[len(self._start) :]
+            self._taken = len(preamble)  # It is ignored (RFC 2046, 5.1.1), but counts as a field.
+            self._buffer = rest
             self._begun = True
         if self._buffer.startswith(b"--"):
             return False  # the end, without a file
@@ -165,7 +165,18 @@ def _parse_disposition(head: bytes) -> tuple[str, str | None]:
     for line in lines[1:]:
         name, colon, value = line.partition(":")
         if colon and name.strip().lower() == "content-disposition":
-            found = {key.lower(): text for key, text in _PARAMETER.findall(value)}
+            found = {
+                key.lower(): quoted.replace('\\"', '"') or token.strip()
+                for key, quoted, token in _PARAMETER.findall(value)
+            }
             if "name" in found:
-                return found["name"].lower(), found.get("filename")
+                return found["name"].lower(), _file_name(found)
     raise MalformedPOSTRequest
+
+
+def _file_name(parameters: dict[str, str]) -> str | None:
+    """.NET sends a name that is not ASCII as ``filename*`` (RFC 8187), which takes precedence."""
+    charset, _, rest = parameters.get("filename*", "").partition("'")
+    if charset.lower() == "utf-8":
+        return unquote(rest.partition("'")[2])
+    return parameters.get("filename")

@@ -10,10 +10,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord
+from sos.s3 import sigv2
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId, S3Error
-from sos.s3.sigv4 import Anonymous, SigningKeys, as_anonymous, parse_authorization, verify
+from sos.s3.sigv4 import (
+    EVERY_REGION,
+    Anonymous,
+    SigningKeys,
+    as_anonymous,
+    parse_authorization,
+    verify,
+)
+from sos.s3.target import Kind
 
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from sos.catalog.views import View
     from sos.clock import Clock
     from sos.s3.head import RequestHead
@@ -22,6 +33,9 @@ if TYPE_CHECKING:
     from sos.service.access import CatalogAccess
 
 _RECORDS_MAX: Final = 4096
+# A client that does not know the region yet signs these requests for the global endpoint of AWS.
+_DISCOVERY: Final = (Kind.GET_BUCKET_LOCATION, Kind.LIST_BUCKETS)
+_GLOBAL_REGION: Final = ("us-east-1",)
 ANONYMOUS_KEY: Final = AccessKeyRecord(
     access_key=ANONYMOUS,
     secret_key="",  # proves nothing: ``verify`` refuses it
@@ -37,14 +51,14 @@ class Gate:
 
     def __init__(self, access: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
         self._access = access
-        self._region = settings.region
+        self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
         self._records: dict[str, AccessKeyRecord] = {}
 
     async def admit(self, head: RequestHead, target: Target) -> tuple[Verified, AccessKeyRecord]:
         """Who sent the request, and the key's record: its limits never change. Raises: the errors of s3.md 3.4; Unavailable."""
-        claim = parse_authorization(head, region=self._region, now_ms=self._clock.wall_ms())
+        claim = self._parse_claim(head, target)
         if isinstance(claim, Anonymous):
             await self.admit_nobody(target.bucket)
             return as_anonymous(head), ANONYMOUS_KEY
@@ -53,7 +67,7 @@ class Gate:
         )
         if record is not None:
             try:
-                verified = verify(claim, record.secret_key, head, self._keys)
+                verified = self._verify(claim, record.secret_key, head)
             except S3Error:
                 self._records.pop(claim.access_key, None)
             else:
@@ -79,13 +93,29 @@ class Gate:
         """A valid access key, for what proves itself in another way than by its head. Raises: Unavailable."""
         return await self._access.read(lambda view: _enabled(view, access_key))
 
+    def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:
+        settings, now_ms = self._settings, self._clock.wall_ms()
+        if sigv2.is_used(head):
+            return sigv2.parse_claim(head, target, settings, now_ms)
+        others: Container[str] = EVERY_REGION
+        if not settings.any_region:
+            others = _GLOBAL_REGION if target.kind in _DISCOVERY else ()
+        return parse_authorization(
+            head, region=settings.region, now_ms=now_ms, other_regions=others
+        )
+
+    def _verify(self, claim: Claim | sigv2.ClaimV2, secret_key: str, head: RequestHead) -> Verified:
+        if isinstance(claim, sigv2.ClaimV2):
+            return sigv2.verify(claim, secret_key)
+        return verify(claim, secret_key, head, self._keys, minio_compat=self._settings.minio_compat)
+
     async def _admit_surely(
-        self, claim: Claim, head: RequestHead
+        self, claim: Claim | sigv2.ClaimV2, head: RequestHead
     ) -> tuple[Verified, AccessKeyRecord]:
         record = await self._access.read(lambda view: _enabled(view, claim.access_key))
         if record is None:
             raise InvalidAccessKeyId(claim.access_key)
-        return verify(claim, record.secret_key, head, self._keys), record
+        return self._verify(claim, record.secret_key, head), record
 
     def _remember(self, record: AccessKeyRecord) -> None:
         if len(self._records) >= _RECORDS_MAX:

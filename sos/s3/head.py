@@ -15,7 +15,11 @@ from sos.s3.errors import InvalidArgument, InvalidURI, RequestHeaderSectionTooLa
 from sos.s3.wire import WireHead
 
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
-_ABSOLUTE_FORM: Final = re.compile(r"https?://[^/?]*", re.IGNORECASE)
+_ABSOLUTE_FORM: Final = (
+    re.compile(  # a host and a port; user information is an error (RFC 9110, 4.2.4)
+        r"(https?)://([\w.~:\[\]%-]+)(?=[/?]|\Z)", re.IGNORECASE | re.ASCII
+    )
+)
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", re.ASCII)  # RFC 9110, 5.6.2
 _LINE_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
@@ -39,6 +43,9 @@ _SIGNATURE_PARAMETERS: Final = frozenset(
         "x-amz-content-sha256",
     }
 )
+_SIGV2_CONTENT_HEADERS: Final = ("content-md5", "content-type")
+_SDK_ALGORITHM: Final = "x-amz-sdk-checksum-algorithm"
+_CRCS_OF_NOTHING: Final = {"crc32": "AAAAAA==", "crc32c": "AAAAAA==", "crc64nvme": "AAAAAAAAAAA="}
 
 
 class RequestHead(NamedTuple):
@@ -62,7 +69,7 @@ def parse_head(wire: WireHead) -> RequestHead:
     _check_size(wire)
     target = wire.target.decode("utf-8", "surrogateescape")
     if not target.startswith("/"):
-        target = _origin_form(wire.method, target)
+        target, wire = _origin_form(target, wire)
     path, _, raw_query = target.partition("?")
     query = parse_query(raw_query) if raw_query else ()
     params: dict[str, str] = {}
@@ -88,15 +95,25 @@ def _check_size(wire: WireHead) -> None:
         raise RequestHeaderSectionTooLarge(str(HEADER_BYTES_MAX))
 
 
-def _origin_form(method: str, target: str) -> str:
-    """Drop scheme and authority of an absolute-form target (RFC 9112, 3.2.2)."""
-    if target == "*" and method == "OPTIONS":
-        return "/"
+def _origin_form(target: str, wire: WireHead) -> tuple[str, WireHead]:
+    """Split an absolute-form target. Its authority replaces ``Host`` (RFC 9112, 3.2.2)."""
+    if target == "*" and wire.method == "OPTIONS":
+        return "/", wire
     found = _ABSOLUTE_FORM.match(target)
     if found is None:
         raise InvalidURI(printable(target))
+    scheme, authority = found.groups()
+    default_port = ":443" if scheme.lower() == "https" else ":80"
+    host = wire.headers.get("host", "")
+    # If both name the same host, keep the spelling in the header, which the client has signed.
+    if authority.lower().removesuffix(default_port) != host.lower().removesuffix(default_port):
+        others = [pair for pair in wire.raw_headers if pair[0] != "host"]
+        wire = wire._replace(
+            headers=wire.headers | {"host": authority},
+            raw_headers=[("host", authority.encode()), *others],
+        )
     rest = target[found.end() :]
-    return rest if rest.startswith("/") else f"/{rest}"
+    return rest if rest.startswith("/") else f"/{rest}", wire
 
 
 def parse_query(raw: str) -> tuple[tuple[str, str], ...]:
@@ -145,13 +162,38 @@ def with_query_headers(head: RequestHead) -> RequestHead:
 
     A header that is sent as well wins. Raises: InvalidArgument for control characters, which a header could not hold.
     """
-    added: dict[str, str] = {}
+    added = {
+        name: value
+        for name, value in query_headers(head).items()
+        if name not in _SIGNATURE_PARAMETERS
+    }
+    # The AWS SDK for JavaScript computes a CRC when it presigns an upload, before there is a body.
+    # A checksum that the application supplies comes without the SDK's algorithm parameter.
+    algorithm = added.get(_SDK_ALGORITHM, "").lower()
+    checksum = f"x-amz-checksum-{algorithm}"
+    if algorithm in _CRCS_OF_NOTHING and added.get(checksum) == _CRCS_OF_NOTHING[algorithm]:
+        del added[_SDK_ALGORITHM], added[checksum]
+    return head._replace(headers=added | head.headers) if added else head
+
+
+def has_sigv2_query(head: RequestHead) -> bool:
+    """Whether the query carries a Version 2 signature."""
+    return "Signature" in head.params and "AWSAccessKeyId" in head.params
+
+
+def query_headers(head: RequestHead) -> dict[str, str]:
+    """The parameters of a presigned URL that stand for headers. Raises: InvalidArgument.
+
+    These are ``x-amz-*`` and, with Signature Version 2, ``Content-MD5`` and ``Content-Type``.
+    """
+    content_headers = _SIGV2_CONTENT_HEADERS if has_sigv2_query(head) else ()
+    found: dict[str, str] = {}
     for name, value in head.query:
         lower = name.lower()
-        if lower.startswith("x-amz-") and lower not in _SIGNATURE_PARAMETERS:
+        if lower.startswith("x-amz-") or (value.strip() and lower in content_headers):
             check_header(name, value)
-            added.setdefault(lower, value.strip())
-    return head._replace(headers=added | head.headers) if added else head
+            found.setdefault(lower, value.strip())
+    return found
 
 
 def check_header(name: str, value: str) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
@@ -17,8 +18,8 @@ from typing import Final, NamedTuple
 
 from sos.catalog.model import ANONYMOUS
 from sos.limits import CLOCK_SKEW_S_MAX
-from sos.s3.canonical import canonical_requests
-from sos.s3.dates import format_amz_date, format_iso, parse_amz_date, parse_http_date
+from sos.s3.canonical import canonical_requests, with_removed_headers
+from sos.s3.dates import format_amz_date, format_iso, parse_amz_date, parse_request_date
 from sos.s3.errors import (
     AccessDenied,
     AuthorizationHeaderMalformed,
@@ -30,19 +31,19 @@ from sos.s3.errors import (
     InvalidToken,
     RequestExpired,
     RequestTimeTooSkewed,
-    S3Error,
     SignatureDoesNotMatch,
 )
-from sos.s3.head import RequestHead, printable
+from sos.s3.head import RequestHead, has_sigv2_query, printable
 
 ALGORITHM: Final = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
 EMPTY_SHA256: Final = hashlib.sha256(b"").hexdigest()
 EXPIRES_S_MAX: Final = 604_800  # a week (SigV4: sigv4-query-string-auth)
 _CACHED_CHARS_MAX: Final = 512
+_NO_REGIONS: Final[frozenset[str]] = frozenset()
 SIGNING_KEYS_MAX: Final = 1024  # cached; one per access key, day and region
 
-_OTHER_SCHEMES: Final = re.compile(r"AWS(?:4-ECDSA-P256-SHA256)?\s", re.ASCII)  # SigV4A, SigV2
+_SIGV4A: Final = "AWS4-ECDSA-P256-SHA256"
 _HEADER_PARTS: Final = ("Credential", "SignedHeaders", "Signature")
 _QUERY_NAMES: Final = (
     *("X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Date"),
@@ -76,11 +77,17 @@ class Payload:
     mode: PayloadMode
     text: str
     sha256: bytes | None = None
+    allows_small_chunks: bool = False
 
     @property
     def is_chunked(self) -> bool:
         """Whether the body is aws-chunked."""
         return self.mode is not PayloadMode.SIGNED and self.mode is not PayloadMode.UNSIGNED
+
+    @property
+    def has_signed_chunks(self) -> bool:
+        """Whether each chunk carries a signature."""
+        return self.mode in (PayloadMode.CHUNKED_SIGNED, PayloadMode.CHUNKED_SIGNED_TRAILER)
 
 
 _KNOWN_PAYLOADS: Final = {
@@ -129,10 +136,17 @@ class Verified(NamedTuple):
 def as_anonymous(head: RequestHead) -> Verified:
     """What a request without a signature comes with. Raises: InvalidArgument."""
     text = head.headers.get("x-amz-content-sha256")
+    payload = parse_payload(text) if text else UNSIGNED
+    return without_chunk_signatures(ANONYMOUS, payload, presigned=False)
+
+
+def without_chunk_signatures(access_key: str, payload: Payload, *, presigned: bool) -> Verified:
+    """The result for a request that has no Version 4 signature for chunks to continue from."""
+    assert not payload.has_signed_chunks, "the caller refuses signed chunks"
     return Verified(
-        access_key=ANONYMOUS,
-        presigned=False,
-        payload=UNSIGNED if text is None else parse_payload(text),
+        access_key=access_key,
+        presigned=presigned,
+        payload=payload,
         seed_signature="",
         timestamp="",
         scope="",
@@ -172,6 +186,8 @@ class SigningKeys:
             key = f"AWS4{secret_key}".encode()
             for step in (date, region, "s3", "aws4_request"):
                 key = hmac.digest(key, step.encode(), "sha256")
+            if len(region) > _CACHED_CHARS_MAX:  # The sender chooses the region name.
+                return SigningKey(key)
             if len(self._keys) >= SIGNING_KEYS_MAX:
                 self._keys.clear()
             signing_key = self._keys[wanted] = SigningKey(key)
@@ -179,23 +195,36 @@ class SigningKeys:
 
 
 # --- step one: what is claimed ----------------------------------------------------------------------
-def parse_authorization(head: RequestHead, *, region: str, now_ms: int) -> Claim | Anonymous:
-    """Read who the request says it is from; in the order form, region and service, date (s3.md 3.4).
+class _EveryRegion:
+    def __contains__(self, region: object) -> bool:
+        return True
+
+
+EVERY_REGION: Final[Container[str]] = _EveryRegion()
+
+
+def has_sigv4_query(head: RequestHead) -> bool:
+    """Whether the query carries a Version 4 signature."""
+    return "X-Amz-Algorithm" in head.params or "X-Amz-Signature" in head.params
+
+
+def parse_authorization(
+    head: RequestHead, *, region: str, now_ms: int, other_regions: Container[str] = _NO_REGIONS
+) -> Claim | Anonymous:
+    """Read who the request says it is from. Checks the form, the region and service, then the date.
+
+    ``other_regions`` are accepted besides ``region``. The caller handles Signature Version 2 first.
 
     Raises: InvalidArgument, InvalidRequest, InvalidToken, AuthorizationHeaderMalformed,
     AuthorizationQueryParametersError, AccessDenied, RequestExpired, RequestTimeTooSkewed.
     """
     header = head.headers.get("authorization", "")
-    params = head.params
-    in_query = bool(params) and ("X-Amz-Algorithm" in params or "X-Amz-Signature" in params)
     if header:
-        if in_query or ("Signature" in params and "AWSAccessKeyId" in params):
+        if head.params and (has_sigv4_query(head) or has_sigv2_query(head)):
             raise InvalidArgument("Authorization", printable(header), message=_ONE_MECHANISM)
-        return _parse_header(head, header, region, now_ms)
-    if in_query:
-        return _parse_query(head, region, now_ms)
-    if "AWSAccessKeyId" in params and "Signature" in params:
-        raise InvalidRequest(message=_WRONG_MECHANISM)
+        return _parse_header(head, header, region, other_regions, now_ms)
+    if has_sigv4_query(head):
+        return _parse_query(head, region, other_regions, now_ms)
     if head.headers.get("x-amz-content-sha256", "").startswith("STREAMING-AWS4-HMAC"):
         raise InvalidRequest(message="Anonymous requests cannot use a signed streaming payload.")
     return Anonymous()
@@ -211,17 +240,21 @@ class _Credential(NamedTuple):
     scope: str
 
 
-def _parse_header(head: RequestHead, header: str, region: str, now_ms: int) -> Claim:
+def _parse_header(
+    head: RequestHead, header: str, region: str, other_regions: Container[str], now_ms: int
+) -> Claim:
     beginning, mark, signature = header.rpartition(",Signature=")
     if not mark:
         beginning, mark, signature = header.rpartition(", Signature=")
     credential = None
     if len(beginning) <= _CACHED_CHARS_MAX and signature and "," not in signature:
         credential = _known_credential(beginning)
-    if credential is None or credential.region != region:
-        credential, signature = _parse_credential(header, region)
+    if credential is None:
+        credential, signature = _parse_credential(header)
+    if credential.region != region and credential.region not in other_regions:
+        raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
     _refuse_session_token(head)
-    timestamp = _header_timestamp(head)
+    timestamp = header_timestamp(head)
     date = credential.date
     if timestamp[:8] != date:
         raise AuthorizationHeaderMalformed(
@@ -229,11 +262,11 @@ def _parse_header(head: RequestHead, header: str, region: str, now_ms: int) -> C
                 f'Invalid credential date "{date}". This date is not the same as X-Amz-Date: "{timestamp[:8]}".'
             )
         )
-    _check_skew(timestamp, now_ms)
+    check_skew(timestamp, now_ms)
     return Claim(
         access_key=credential.access_key,
         date=date,
-        region=region,
+        region=credential.region,
         timestamp=timestamp,
         signed_headers=credential.signed_headers,
         signature=signature,
@@ -265,11 +298,11 @@ def _scope(date: str, region: str) -> str:
     return f"{date}/{region}/s3/aws4_request"
 
 
-def _parse_credential(header: str, region: str) -> tuple[_Credential, str]:
+def _parse_credential(header: str) -> tuple[_Credential, str]:
     """The parts of a header, and its signature."""
     scheme, _, rest = header.partition(" ")
     if scheme != ALGORITHM:
-        if _OTHER_SCHEMES.match(f"{scheme} "):
+        if scheme == _SIGV4A:
             raise InvalidRequest(message=_WRONG_MECHANISM)
         raise InvalidArgument(
             "Authorization", printable(header), message="Unsupported Authorization Type"
@@ -290,13 +323,13 @@ def _parse_credential(header: str, region: str) -> tuple[_Credential, str]:
     scope = parse_scope(parts["Credential"])
     if isinstance(scope, str):
         raise AuthorizationHeaderMalformed(message=_malformed(scope))
-    if scope[2] != region:
-        raise AuthorizationHeaderMalformed(region, message=_wrong_region(scope[2], region))
     signed_headers = _parse_signed_headers(parts["SignedHeaders"])
     return _credential(scope, signed_headers), parts["Signature"]
 
 
-def _parse_query(head: RequestHead, region: str, now_ms: int) -> Claim:
+def _parse_query(
+    head: RequestHead, region: str, other_regions: Container[str], now_ms: int
+) -> Claim:
     params = head.params
     for name in _QUERY_NAMES:
         if not params.get(name):
@@ -314,10 +347,10 @@ def _parse_query(head: RequestHead, region: str, now_ms: int) -> Claim:
             message=f"Error parsing the X-Amz-Credential parameter; {scope}"
         )
     access_key, date, claimed_region = scope
-    if claimed_region != region:
+    if claimed_region != region and claimed_region not in other_regions:
         raise AuthorizationQueryParametersError(
             region,
-            message=f"Error parsing the X-Amz-Credential parameter; {_wrong_region(claimed_region, region)}",
+            message=f"Error parsing the X-Amz-Credential parameter; {wrong_region(claimed_region, region)}",
         )
     _refuse_session_token(head)
     timestamp = params["X-Amz-Date"]
@@ -335,13 +368,13 @@ def _parse_query(head: RequestHead, region: str, now_ms: int) -> Claim:
     return Claim(
         access_key=access_key,
         date=date,
-        region=region,
+        region=claimed_region,
         timestamp=timestamp,
         signed_headers=signed_headers,
         signature=params["X-Amz-Signature"],
         presigned=True,
         payload=_presigned_payload(head, signed_headers),
-        scope=_scope(date, region),
+        scope=_scope(date, claimed_region),
     )
 
 
@@ -364,8 +397,12 @@ def _malformed(why: str) -> str:
     return f"The authorization header is malformed; {why}"
 
 
-def _wrong_region(claimed: str, region: str) -> str:
-    return f"the region '{claimed}' is wrong; expecting '{region}'"
+def wrong_region(claimed: str, region: str) -> str:
+    """The message for a signature that names another region."""
+    return (
+        f"the region '{claimed}' is wrong; expecting '{region}'."
+        " A server started with --s3-any-region true accepts every region."
+    )
 
 
 def _parse_signed_headers(text: str) -> tuple[str, ...]:
@@ -381,29 +418,30 @@ def _parse_signed_headers_once(text: str) -> tuple[str, ...]:
 
 
 def _refuse_session_token(head: RequestHead) -> None:
-    token = head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token")
-    if token is not None:
+    refuse_session_token(
+        head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token")
+    )
+
+
+def refuse_session_token(token: str | None) -> None:
+    """Raises: InvalidToken. An empty token, as from an empty ``AWS_SESSION_TOKEN``, is no token."""
+    if token:
         raise InvalidToken(printable(token))
 
 
-def _header_timestamp(head: RequestHead) -> str:
+def header_timestamp(head: RequestHead) -> str:
     """``x-amz-date``, else ``Date``, in the form that is signed. Raises: AccessDenied."""
-    text = head.headers.get("x-amz-date")
-    if text is not None:
-        if parse_amz_date(text) is not None:
-            return text
-        seconds = parse_http_date(text)
-    else:
-        text = head.headers.get("date", "")
-        seconds = parse_http_date(text)
-        if seconds is None:
-            seconds = parse_amz_date(text)
-    if seconds is None:
+    text = head.headers.get("x-amz-date") or head.headers.get("date", "")
+    if parse_amz_date(text) is not None:
+        return text
+    seconds = parse_request_date(text)
+    if seconds is None or seconds < 0:
         raise AccessDenied(message="AWS authentication requires a valid Date or x-amz-date header")
     return format_amz_date(seconds)
 
 
-def _check_skew(timestamp: str, now_ms: int) -> None:
+def check_skew(timestamp: str, now_ms: int) -> None:
+    """Raises: RequestTimeTooSkewed if the result of ``header_timestamp`` is far from now."""
     sent_s = parse_amz_date(timestamp)
     assert sent_s is not None, "the timestamp was parsed before"
     if abs(now_ms - sent_s * 1000) > CLOCK_SKEW_S_MAX * 1000:
@@ -448,7 +486,8 @@ def _header_payload(head: RequestHead) -> Payload:
     text = head.headers.get("x-amz-content-sha256")
     if text is None:
         raise InvalidRequest(
-            message="Missing required header for this request: x-amz-content-sha256"
+            message="Missing required header for this request: x-amz-content-sha256."
+            " A server started with --s3-compat minio accepts small requests without it."
         )
     return parse_payload(text)
 
@@ -464,7 +503,14 @@ def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Pa
 
 
 # --- step two: whether it is true -------------------------------------------------------------------
-def verify(claim: Claim, secret_key: str, head: RequestHead, keys: SigningKeys) -> Verified:
+def verify(
+    claim: Claim,
+    secret_key: str,
+    head: RequestHead,
+    keys: SigningKeys,
+    *,
+    minio_compat: bool = False,
+) -> Verified:
     """Prove ``claim`` with the secret of its access key.
 
     Raises: HeadersNotSigned, SignatureDoesNotMatch, InvalidAccessKeyId (an empty secret proves nothing).
@@ -474,8 +520,7 @@ def verify(claim: Claim, secret_key: str, head: RequestHead, keys: SigningKeys) 
     _check_all_signed(claim, head)
     signing_key = keys.derive(secret_key, claim.date, claim.region)
     provided = claim.signature.encode("utf-8", "replace")
-    first: S3Error | None = None
-    for canonical in canonical_requests(head, claim.signed_headers, claim.payload.text):
+    for canonical in _candidates(claim, head, minio_compat=minio_compat):
         to_sign = string_to_sign(claim, canonical)
         if hmac.compare_digest(signing_key.sign(to_sign).encode(), provided):
             return Verified(
@@ -487,9 +532,15 @@ def verify(claim: Claim, secret_key: str, head: RequestHead, keys: SigningKeys) 
                 scope=claim.scope,
                 signing_key=signing_key,
             )
-        first = first or _mismatch(claim, canonical, to_sign)
-    assert first is not None, "there is at least one canonical request"
-    raise first
+    raise _mismatch(claim, head, minio_compat=minio_compat)
+
+
+def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
+    """The canonical requests that the client may have signed, the request as received first."""
+    signed, payload = claim.signed_headers, claim.payload.text
+    yield from canonical_requests(head, signed, payload)
+    for restored in with_removed_headers(head, signed, minio_compat=minio_compat):
+        yield from canonical_requests(restored, signed, payload)
 
 
 def string_to_sign(claim: Claim, canonical: bytes) -> str:
@@ -498,7 +549,21 @@ def string_to_sign(claim: Claim, canonical: bytes) -> str:
     return f"{ALGORITHM}\n{claim.timestamp}\n{claim.scope}\n{digest}"
 
 
-def _mismatch(claim: Claim, canonical: bytes, to_sign: str) -> SignatureDoesNotMatch:
+def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> SignatureDoesNotMatch:
+    canonical = next(canonical_requests(head, claim.signed_headers, claim.payload.text))
+    to_sign = string_to_sign(claim, canonical)
+    message = SignatureDoesNotMatch.default_message
+    sent = {name for name, _ in head.raw_headers}
+    if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:
+        message += (
+            " The signed header Transfer-Encoding is missing; a proxy may have removed it."
+            " A server started with --s3-compat minio accepts that."
+        )
+    if not claim.presigned and "x-amz-content-sha256" not in sent:
+        message += (
+            " Without x-amz-content-sha256 the signature must cover the SHA-256 of the body."
+            " To send an unsigned body, set that header to UNSIGNED-PAYLOAD."
+        )
     return SignatureDoesNotMatch(
         claim.access_key,
         to_sign,
@@ -506,6 +571,7 @@ def _mismatch(claim: Claim, canonical: bytes, to_sign: str) -> SignatureDoesNotM
         to_sign.encode().hex(" "),
         canonical.decode("utf-8", "replace"),
         canonical.hex(" "),
+        message=message,
     )
 
 

@@ -206,6 +206,29 @@ class Signer:
         return hmac.new(self.key(stamp), text.encode(), hashlib.sha256).hexdigest()
 
 
+# The sub-resources of the tests that Signature Version 2 signs (S3 user guide, botocore).
+V2_SIGNED = {
+    *("accelerate", "acl", "analytics", "cors", "delete", "inventory", "lifecycle", "location"),
+    *("logging", "metrics", "notification", "object-lock", "partNumber", "policy", "replication"),
+    *("requestPayment", "restore", "select", "tagging", "torrent", "uploadId", "uploads"),
+    *("versionId", "versioning", "versions", "website"),
+}
+
+
+def sign_v2(secret_key: str, text: str) -> str:
+    return base64.b64encode(hmac.digest(secret_key.encode(), text.encode(), "sha1")).decode()
+
+
+def string_to_sign_v2(
+    method: str, path: str, query: Iterable[tuple[str, str]], headers: Mapping[str, str], date: str
+) -> str:
+    """``headers`` has names in lower case. ``date`` is the Date header, or Expires of a URL."""
+    lines = [method, headers.get("content-md5", ""), headers.get("content-type", ""), date]
+    lines += [f"{name}:{headers[name]}" for name in sorted(headers) if name.startswith("x-amz-")]
+    signed = [f"{n}={v}" if v else n for n, v in sorted(query) if n in V2_SIGNED]
+    return "\n".join([*lines, f"{path}?{'&'.join(signed)}" if signed else path])
+
+
 def unsigned_chunks(
     data: bytes, trailer: tuple[str, str] | None, chunk_bytes: int = CHUNK_BYTES
 ) -> bytes:

@@ -19,6 +19,8 @@ from tests.compat.raw import (
     Signer,
     canonical_query,
     crc32_base64,
+    sign_v2,
+    string_to_sign_v2,
 )
 
 BUCKET = "guarded"
@@ -158,23 +160,48 @@ def _twice(client: RawClient, route: Route, credentials: Credentials) -> RawResp
     return plain(client, route, target, stamp, f"Authorization: {value}")
 
 
-def _old(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
-    """Signature version 2, as it was right once."""
-    date = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime())
-    text = f"{route.method}\n\n\n{date}\n{route.target}".encode()
-    digest = hmac.new(credentials.secret_key.encode(), text, hashlib.sha1).digest()
-    value = f"AWS {credentials.access_key}:{base64.b64encode(digest).decode()}"
+def _signature_v2(route: Route, credentials: Credentials, date: str) -> str:
+    text = string_to_sign_v2(route.method, route.path, route.query, dict(route.headers), date)
+    return sign_v2(credentials.secret_key, text)
+
+
+def signed_v2(
+    client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
+) -> RawResponse:
+    """Signature Version 2 in the header."""
+    date = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(time.time() - ago_s))
+    value = f"AWS {credentials.access_key}:{_signature_v2(route, credentials, date)}"
     return plain(client, route, "", f"Date: {date}", f"Authorization: {value}")
 
 
-def _old_query(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
-    """The same in a URL."""
+def presigned_v2(
+    client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
+) -> RawResponse:
+    """Signature Version 2 in a URL that was valid for five minutes ``ago_s`` ago."""
+    expires = str(int(time.time() - ago_s) + 300)
     pairs = (
         ("AWSAccessKeyId", credentials.access_key),
-        ("Expires", "99999999999"),
-        ("Signature", "c2ln"),
+        ("Expires", expires),
+        ("Signature", _signature_v2(route, credentials, expires)),
     )
     return plain(client, route, f"{route.path}?{canonical_query([*route.query, *pairs])}")
+
+
+def _form_v2(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+    policy = _policy({"key": "scratch"})
+    fields = {
+        "key": "scratch",
+        "AWSAccessKeyId": credentials.access_key,
+        "policy": policy,
+        "signature": sign_v2(credentials.secret_key, policy),
+    }
+    return _send_form(client, route, fields)
+
+
+def _policy(fields: dict[str, str]) -> str:
+    conditions = [{"bucket": BUCKET}, *({name: value} for name, value in fields.items())]
+    policy = {"expiration": "2099-01-01T00:00:00Z", "conditions": conditions}
+    return base64.b64encode(json.dumps(policy).encode()).decode()
 
 
 def _form(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
@@ -187,11 +214,13 @@ def _form(client: RawClient, route: Route, credentials: Credentials) -> RawRespo
         "x-amz-credential": f"{credentials.access_key}/{signer.scope(stamp)}",
         "x-amz-date": stamp,
     }
-    conditions = [{"bucket": BUCKET}, *({name: value} for name, value in fields.items())]
-    policy = {"expiration": "2099-01-01T00:00:00Z", "conditions": conditions}
-    fields["policy"] = base64.b64encode(json.dumps(policy).encode()).decode()
+    fields["policy"] = _policy(fields)
     signature = hmac.new(signer.key(stamp), fields["policy"].encode(), hashlib.sha256)
     fields["x-amz-signature"] = signature.hexdigest()
+    return _send_form(client, route, fields)
+
+
+def _send_form(client: RawClient, route: Route, fields: dict[str, str]) -> RawResponse:
     parts = [
         f'--x\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'
         for name, value in fields.items()
@@ -216,9 +245,12 @@ FORMS: dict[str, Send] = {
     "signed chunks and trailer": _signed(Mode.CHUNKED_TRAILER, has_trailer=True),
     "unsigned chunks and trailer": _signed(Mode.UNSIGNED_TRAILER, has_trailer=True),
     "form": _form,
-    "SigV2": _old,
-    "SigV2 in the query": _old_query,
+    "SigV2": signed_v2,
+    "SigV2 in the query": presigned_v2,
+    "SigV2 form": _form_v2,
     "header and query": _twice,
 }
 CHUNKED = frozenset(name for name in FORMS if "chunks" in name)
-NEVER = {"SigV2": "InvalidRequest", "SigV2 in the query": "InvalidRequest", "header and query": "InvalidArgument"}  # fmt: skip
+SIGV2 = tuple(name for name in FORMS if "SigV2" in name)
+POSTED = ("form", "SigV2 form")
+NEVER = {"header and query": "InvalidArgument"}

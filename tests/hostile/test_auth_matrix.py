@@ -10,6 +10,7 @@ import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
@@ -18,17 +19,21 @@ from botocore.credentials import Credentials as BotoCredentials
 
 from sos.catalog.commands import CreateAccessKey, CreateAccount
 from sos.catalog.model import AccessKeyId, AccountId
-from sos.s3.target import SELECTORS, Kind
-from tests.compat.raw import Credentials, Mode, RawClient, RawResponse, Signer
+from sos.s3.target import SELECTORS, Kind, S3Settings
+from tests.compat.raw import V2_SIGNED, Credentials, Mode, RawClient, RawResponse, Signer, sign_v2
 from tests.hostile.routes import (
     BUCKET,
     CHUNKED,
     FORMS,
     KEY,
     NEVER,
+    POSTED,
     ROUTES,
+    SIGV2,
     UPLOADS,
     Route,
+    presigned_v2,
+    signed_v2,
 )
 from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, Endpoint, serve
 from tests.unit.s3_support import find_target
@@ -134,6 +139,12 @@ def _invented(signature: str) -> Send:
     return send
 
 
+def _v2(send, credentials, code, ago_s=0.0):
+    """The other two codes answer an unsigned sub-resource, and the POST that has no form."""
+    codes = {code, "AccessDenied", "MalformedPOSTRequest"}
+    return partial(send, credentials=credentials, ago_s=ago_s), codes
+
+
 STRANGERS: dict[str, tuple[Send, set[str]]] = {
     "nothing": (_plain, {"AccessDenied"}),
     "wrong secret": (_signed_by(GUESSED), {"SignatureDoesNotMatch"}),
@@ -157,6 +168,13 @@ STRANGERS: dict[str, tuple[Send, set[str]]] = {
         {"AuthorizationQueryParametersError"},
     ),
     "presigned backwards": (_presigned_by(OWNER, "-1"), {"AuthorizationQueryParametersError"}),
+    "SigV2, wrong secret": _v2(signed_v2, GUESSED, "SignatureDoesNotMatch"),
+    "SigV2, unknown key": _v2(signed_v2, UNKNOWN, "InvalidAccessKeyId"),
+    "SigV2, late clock": _v2(signed_v2, OWNER, "RequestTimeTooSkewed", ago_s=1000),
+    "SigV2 URL, no secret": _v2(
+        presigned_v2, replace(OWNER, secret_key=""), "SignatureDoesNotMatch"
+    ),
+    "SigV2 URL, expired": _v2(presigned_v2, OWNER, "AccessDenied", ago_s=301),
 }
 # Who tries every method on every sub-resource.
 THOROUGH = {"nothing", "wrong secret", "presigned by a guess"}
@@ -202,8 +220,10 @@ def expected(kind: Kind, form: str) -> tuple[int, str]:
     if kind is Kind.PREFLIGHT:
         return owner  # browsers ask without credentials
     if kind is Kind.POST_OBJECT:
-        return owner if form == "form" else (400, "MalformedPOSTRequest")
-    if form in ("none", "form"):
+        return owner if form in POSTED else (400, "MalformedPOSTRequest")
+    if form == "none" or form in POSTED:
+        return 403, "AccessDenied"
+    if form in SIGV2 and any(name in SELECTORS - V2_SIGNED for name, _ in route.query):
         return 403, "AccessDenied"
     if form in NEVER:
         return 400, NEVER[form]
@@ -243,6 +263,39 @@ def test_right_and_wrong_credentials_on_every_route(
             right,
         )
     assert endpoint.blob_files() == files, "small bodies live in the catalog"
+
+
+def test_sigv2_can_be_turned_off(tmp_path):
+    with serve(tmp_path, settings=S3Settings(sigv2=False)) as endpoint, endpoint.client() as client:
+        assert client.request("PUT", f"/{BUCKET}").status == 200
+        before = _state(endpoint)
+        for form in SIGV2:
+            for kind, route in ROUTES.items():
+                if kind is Kind.PREFLIGHT or (kind is Kind.POST_OBJECT) != (form in POSTED):
+                    continue
+                answer = FORMS[form](client, route, OWNER)
+                assert answer.status == 400, (form, kind, answer)
+                assert route.method == "HEAD" or b"--s3-sigv2 false" in answer.body
+        assert _state(endpoint) == before
+
+
+def test_a_sigv2_url_opens_no_sub_resource(endpoint, client):
+    """The holder of a URL for an object or a bucket appends each selector in turn."""
+    before = _state(endpoint)
+    for path in (f"/{BUCKET}", f"/{BUCKET}/{KEY}"):
+        for method in ("GET", "PUT", "POST", "DELETE"):
+            signature = sign_v2(SECRET_KEY, f"{method}\n\n\n99999999999\n{path}")
+            query = (
+                ("AWSAccessKeyId", ACCESS_KEY),
+                ("Expires", "99999999999"),
+                ("Signature", signature),
+            )
+            route = Route(method=method, path=path, status=0, query=query)
+            assert method != "GET" or _plain(client, route).status == 200
+            for selector in SELECTORS:
+                answer = _plain(client, replace(route, query=(*query, (selector, ""))))
+                assert answer.status in (403, 405), (method, path, selector, answer)
+    assert _state(endpoint) == before
 
 
 # Who else has a key: what it is made with, and whether it may ask for what a route asks of ``guarded/secret``.

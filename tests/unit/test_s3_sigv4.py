@@ -350,7 +350,6 @@ def with_parameter(name: str, value: str | None) -> RequestHead:
 
 HEADER_FAILURES: list[tuple[str, Any, int, str]] = [
     ("unknown scheme", lambda: header_head(authorization="Bearer x"), 400, "InvalidArgument"),
-    ("SigV2", lambda: header_head(authorization="AWS AKID:c2ln"), 400, "InvalidRequest"),
     (
         "SigV4A",
         lambda: header_head(authorization="AWS4-ECDSA-P256-SHA256 Credential=x"),
@@ -509,13 +508,6 @@ def test_two_mechanisms_at_once() -> None:
     error = refusal(claim_of, change(head, authorization="AWS4-HMAC-SHA256 Credential=x"))
     assert (error.status, error.code) == (400, "InvalidArgument")
     assert error.message.startswith("Only one auth mechanism allowed")
-
-
-def test_sigv2_query_is_refused() -> None:
-    """SigV2 is not accepted in any form (s3.md 3.1)."""
-    head = make_head("GET", "/b/k?AWSAccessKeyId=A&Expires=9999999999&Signature=c2ln")
-    error = refusal(claim_of, head)
-    assert (error.status, error.code) == (400, "InvalidRequest")
 
 
 def test_anonymous() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hmac
-import re
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
@@ -17,29 +15,27 @@ from sos.s3.errors import (
     EntityTooSmall,
     InvalidAccessKeyId,
     InvalidArgument,
-    InvalidRequest,
-    InvalidToken,
     KeyTooLongError,
     MalformedPOSTRequest,
     NoSuchBucket,
-    SignatureDoesNotMatch,
 )
 from sos.s3.exchange import XML, Response
 from sos.s3.form import FormParser, parse_boundary
+from sos.s3.form_signature import claimed_access_key, parse_form_claim, verify_form
 from sos.s3.gate import ANONYMOUS_KEY
-from sos.s3.head import check_header, printable
+from sos.s3.head import check_header
 from sos.s3.locks import LOCK_HEADERS, parse_lock_headers
 from sos.s3.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
 from sos.s3.object_parsing import check_stored
 from sos.s3.operations import PostObject
 from sos.s3.policy_context import FORM
-from sos.s3.post_policy import check_policy, parse_policy
+from sos.s3.post_policy import check_policy, expand_file_name, parse_policy
 from sos.s3.refusals import Subject, s3_error_for
 from sos.s3.refused_headers import refuse_headers
-from sos.s3.sigv4 import ALGORITHM, UNSIGNED, SigningKeys, parse_scope
+from sos.s3.sigv4 import UNSIGNED, SigningKeys
 from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.target import is_bucket_name, object_url
-from sos.s3.xml import document, element
+from sos.s3.xml import DECLARATION, element
 from sos.service.requests import PutRequest, Target, UploadDigests
 
 if TYPE_CHECKING:
@@ -57,8 +53,8 @@ if TYPE_CHECKING:
     from sos.s3.target import Target as RequestTarget
     from sos.service.objects import ObjectService
 
-_SIGNED: Final = ("policy", "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature")
-_TIMESTAMP: Final = re.compile(r"\d{8}T\d{6}Z", re.ASCII)
+# A form is not authenticated by these HTTP headers, and they do not affect what it stores.
+_INEFFECTIVE_HEADERS: Final = ("x-amz-", "if-", "authorization")
 _STATUSES: Final = {"200": 200, "201": 201, "204": 204}
 
 
@@ -89,17 +85,19 @@ class PostHandlers:
         bucket = target.bucket
         parser = FormParser(parse_boundary(head.headers.get("content-type", "")))
         first = await _read_fields(parser, raw)
-        fields = dict(parser.fields)
+        fields = _without_empty(parser.fields)
         if not is_bucket_name(bucket):
             raise NoSuchBucket(bucket)
         if "key" not in fields:
             raise InvalidArgument(
                 "key", "", message="Bucket POST must contain a field named 'key'."
             )
-        # Before the policy is asked: it speaks of keys as they will be (S3 API: PostObject).
-        name = fields["key"].replace("${filename}", _base_name(parser.file_name))
-        fields["key"] = name
-        key, policy = await self._signer(fields, bucket)
+        client.key = fields["key"]
+        key, policy = await self._signer(fields, bucket, client)
+        fields = expand_file_name(fields, parser.file_name, policy)
+        if policy is not None:
+            check_policy(policy, fields, bucket=bucket, now_ms=self._clock.wall_ms())
+        name = client.key = fields["key"]
         _check_name(name)
         tags = (
             parse_tagging(fields["tagging"].encode(), OBJECT_TAGS_MAX)
@@ -108,7 +106,7 @@ class PostHandlers:
         )
         acl, headers = _stored_headers(fields)
         lock = parse_lock_headers(fields)
-        asked = head._replace(headers=head.headers | _as_headers(fields))
+        asked = _head_for_policies(head, fields)
         wanted = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
         self._admissions.begin(key, wanted, asked, client, "" if policy is None else FORM)
         body = _FormFile(
@@ -139,52 +137,23 @@ class PostHandlers:
         return store
 
     async def _signer(
-        self, fields: Mapping[str, str], bucket: str
+        self, fields: Mapping[str, str], bucket: str, client: Client
     ) -> tuple[AccessKeyRecord, PostPolicy | None]:
         """Whose key signed the policy; a form without one is from nobody.
 
         Raises: AccessDenied, InvalidRequest, InvalidArgument, InvalidAccessKeyId, SignatureDoesNotMatch, ..."""
-        if "awsaccesskeyid" in fields or "signature" in fields:
-            raise InvalidRequest(
-                message="The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256."
-            )
-        if "x-amz-security-token" in fields:
-            raise InvalidToken(printable(fields["x-amz-security-token"]))
-        if not any(name in fields for name in _SIGNED):
+        if access_key := claimed_access_key(fields):
+            client.note_access_key(access_key, is_verified=False)
+        claim = parse_form_claim(fields, self._settings)
+        if claim is None:
             await self._gate.admit_nobody(bucket)
             return ANONYMOUS_KEY, None
-        for name in _SIGNED:
-            if not fields.get(name):
-                raise InvalidArgument(
-                    name, "", message=f"Bucket POST must contain a field named '{name}'."
-                )
-        if fields["x-amz-algorithm"] != ALGORITHM:
-            raise InvalidRequest(message="Please use AWS4-HMAC-SHA256.")
-        scope = parse_scope(fields["x-amz-credential"])
-        if isinstance(scope, str) or not _TIMESTAMP.fullmatch(fields["x-amz-date"]):
-            raise InvalidArgument(
-                "x-amz-credential",
-                fields["x-amz-credential"],
-                message="Invalid credential or date.",
-            )
-        access_key, date, region = scope
-        if region != self._settings.region or fields["x-amz-date"][:8] != date:
-            raise InvalidArgument(
-                "x-amz-credential",
-                fields["x-amz-credential"],
-                message="Invalid credential or date.",
-            )
-        key = await self._gate.find_key(access_key)
+        key = await self._gate.find_key(claim.access_key)
         if key is None or not key.secret_key:
-            raise InvalidAccessKeyId(access_key)
-        signing_key = self._keys.derive(key.secret_key, date, region)
-        signature = signing_key.sign(fields["policy"])
-        given = fields["x-amz-signature"].encode("utf-8", "replace")
-        if not hmac.compare_digest(signature.encode(), given):
-            raise SignatureDoesNotMatch(access_key, fields["policy"], fields["x-amz-signature"])
-        policy = parse_policy(fields["policy"])
-        check_policy(policy, fields, bucket=bucket, now_ms=self._clock.wall_ms())
-        return key, policy
+            raise InvalidAccessKeyId(claim.access_key)
+        verify_form(claim, key.secret_key, self._keys)
+        client.note_access_key(claim.access_key, is_verified=True)
+        return key, parse_policy(claim.policy)
 
     def _answer(
         self,
@@ -209,13 +178,10 @@ class PostHandlers:
         status = _STATUSES.get(fields.get("success_action_status", ""), 204)
         if status != 201:
             return Response(status=status, headers=headers)
-        body = document(
-            "PostResponse",
-            element("Location", location),
-            element("Bucket", bucket),
-            element("Key", key),
-            element("ETag", etag),
-        )
+        values = {"Location": location, "Bucket": bucket, "Key": key, "ETag": etag}
+        content = "".join([element(name, value) for name, value in values.items()])
+        # Unlike other results, this one has no namespace in S3.
+        body = f"{DECLARATION}<PostResponse>{content}</PostResponse>".encode()
         return Response(status=201, headers=[XML, *headers], body=body)
 
 
@@ -228,6 +194,28 @@ async def _read_fields(parser: FormParser, raw: RawBody) -> list[bytes]:
             raise MalformedPOSTRequest
         first = parser.feed(piece)
     return first
+
+
+def _without_empty(fields: Mapping[str, str]) -> dict[str, str]:
+    """Browsers send every input of a form, also one that was left empty. Treat that as absent.
+
+    No condition is lost: a form policy compares an absent field as an empty one.
+    """
+    return {
+        name: value
+        for name, value in fields.items()
+        if value or name == "key" or name.startswith(META_PREFIX)
+    }
+
+
+def _head_for_policies(head: RequestHead, fields: Mapping[str, str]) -> RequestHead:
+    """The head that bucket policies see. Only what takes effect may satisfy a condition."""
+    headers = {
+        name: value
+        for name, value in head.headers.items()
+        if not name.startswith(_INEFFECTIVE_HEADERS)
+    }
+    return head._replace(headers=headers | _as_headers(fields), query=(), params={})
 
 
 def _as_headers(fields: Mapping[str, str]) -> dict[str, str]:
@@ -259,11 +247,6 @@ def _redirect(url: str, query: str) -> str | None:
     if parts.scheme not in ("http", "https") or not url.isprintable():
         return None
     return f"{url}{'&' if parts.query else '?'}{query}"
-
-
-def _base_name(file_name: str) -> str:
-    """Some browsers send a whole path."""
-    return re.split(r"[\\/]", file_name)[-1]
 
 
 def _check_name(name: str) -> None:
