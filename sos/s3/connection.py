@@ -14,14 +14,17 @@ import socket
 from termios import TIOCOUTQ
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
-from sos.limits import BODY_IDLE_S_MAX, CLIENT_BYTES_S_MIN, HEADERS_S_MAX, KIB
+from sos.limits import HEADERS_S_MAX, KIB
+from sos.s3.delivery import DeliveryPeriod
 from sos.s3.request_body import BodyCut, BodyIdle, ClientGone, RequestBody
 from sos.s3.wire import HEAD_BYTES_MAX, WireError, WireHead, is_no_head, parse_head
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-KEEP_ALIVE_S_MAX: Final = 300.0  # an idle connection; SDK pools rarely rest longer
+# A load balancer must close an idle connection first, or it may send a request into a closing one.
+# Some keep theirs for 600 s.
+KEEP_ALIVE_S_MAX: Final = 620.0
 LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
 _RESTING_S: Final = 2.0  # a connection that is in use asks again sooner
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
@@ -48,6 +51,7 @@ class Connection(asyncio.Protocol):
     __slots__ = (
         "_body",
         "_can_half_close",
+        "_delivery",
         "_draining",
         "_eof",
         "_head_started",
@@ -59,7 +63,6 @@ class Connection(asyncio.Protocol):
         "_paused_reading",
         "_pending",
         "_scanned",
-        "_stalled_bytes",
         "_task",
         "_transport",
         "_waiter",
@@ -96,7 +99,7 @@ class Connection(asyncio.Protocol):
         self._is_body_wanted = False  # somebody has begun to read it
         self._waiter: asyncio.Future[None] | None = None  # waits for a head
         self._writable: asyncio.Future[None] | None = None  # set while the client reads too slowly
-        self._stalled_bytes = 0
+        self._delivery: DeliveryPeriod | None = None  # set while the deadline is for sending
         self._can_half_close = False
         self._paused_reading = False
         self._eof = False
@@ -211,14 +214,17 @@ class Connection(asyncio.Protocol):
         """Wait until the client has taken enough of what was written. Raises: ClientGone."""
         if self._writable is not None:
             assert self._transport is not None
-            self._stalled_bytes = self._transport.get_write_buffer_size()
-            self.deadline = self.loop.time() + BODY_IDLE_S_MAX
+            self._watch_delivery(self._transport, self.loop.time())
             try:
                 await self._writable
             finally:
-                self.deadline = None
+                self.deadline = self._delivery = None
         if self._lost:
             raise ClientGone
+
+    def _watch_delivery(self, transport: asyncio.Transport, now: float) -> None:
+        self._delivery = DeliveryPeriod(transport)
+        self.deadline = now + self._delivery.length_s
 
     async def drain_within(self, seconds: float) -> bool:
         """As ``drain``, but for ``seconds`` at most; whether the client has taken enough. Raises: ClientGone."""
@@ -266,11 +272,8 @@ class Connection(asyncio.Protocol):
         """The deadline passed: the client is too slow at whatever it is doing."""
         transport = self._transport
         if transport is not None and (self._writable is not None or transport.is_closing()):
-            size = transport.get_write_buffer_size()
-            # Slow, but it reads.
-            if self._stalled_bytes - size >= CLIENT_BYTES_S_MIN * BODY_IDLE_S_MAX:
-                self._stalled_bytes = size
-                self.deadline = now + BODY_IDLE_S_MAX
+            if self._delivery is not None and self._delivery.made_progress(transport):
+                self._watch_delivery(transport, now)
             else:
                 self.abort()
             return
@@ -431,14 +434,10 @@ class Connection(asyncio.Protocol):
             self._close_when_sent(self._transport)
 
     def _close_when_sent(self, transport: asyncio.Transport) -> None:
-        """A transport waits for ever with what its client does not read.
-
-        It gets as long as an idle one: buffers below it, of the kernel and of TLS, hide a slow client's progress.
-        """
+        """A transport waits for ever with what its client does not read."""
         if not transport.is_closing():  # a second time, one with TLS forgets what it has to send
             transport.close()
-        self._stalled_bytes = transport.get_write_buffer_size()
-        self.deadline = self.loop.time() + KEEP_ALIVE_S_MAX
+        self._watch_delivery(transport, self.loop.time())
 
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from uvloop.loop import SSLProtocol  # type: ignore[attr-defined]
 
-from sos.limits import HEADERS_S_MAX, KIB
+from sos.limits import BODY_S_MAX, HEADERS_S_MAX, KIB
 
 if TYPE_CHECKING:
     import socket
@@ -38,7 +38,15 @@ async def accept_tls(
     loop = asyncio.get_running_loop()
     shaken = loop.create_future()
     tls = SSLProtocol(
-        loop, protocol, context, shaken, server_side=True, ssl_handshake_timeout=HEADERS_S_MAX
+        loop,
+        protocol,
+        context,
+        shaken,
+        server_side=True,
+        ssl_handshake_timeout=HEADERS_S_MAX,
+        # The default would drop the unsent end of a slow download 30 s after ``close``.
+        # The connection has its own deadline for a client that stops reading.
+        ssl_shutdown_timeout=BODY_S_MAX,
     )
     try:
         transport, _ = await loop.connect_accepted_socket(
