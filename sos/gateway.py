@@ -231,6 +231,7 @@ async def _run(inheritance: Inheritance) -> None:
             is_memory_short=memory.is_short,
             tls_bytes_max=sizes.uploads,
             other_domains=link.other_domains,
+            trusted_proxies=config.s3.trusted_proxies,
         )
         tls = None
         if config.s3.tls_cert:
@@ -563,6 +564,7 @@ def _open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncEx
         intake=Intake(executor, _memory(gateway.config).uploads),
     )
     app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
+    app.probes.open(gateway.access)
 
 
 def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> UseCases:

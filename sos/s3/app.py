@@ -25,6 +25,8 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import XML, Exchange, RequestIds, Response
 from sos.s3.head import parse_head, printable
+from sos.s3.probes import PROBE_PATHS, Probes
+from sos.s3.proxies import TrustedProxies
 from sos.s3.refusals import unavailable_error
 from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
 from sos.s3.request_log import RequestRecord
@@ -54,6 +56,8 @@ _TLS_BYTES_MAX: Final = 2 * MIB
 # A refused HEAD has no document to name the region (S3 API: HeadBucket).
 _ABOUT_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
+# AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
+_WAIT_FOR_START: Final = (("x-amz-retry-after", "3000"),)
 
 
 class S3App:
@@ -71,8 +75,11 @@ class S3App:
         is_memory_short: Callable[[], bool] = lambda: False,
         tls_bytes_max: int = GIB,
         other_domains: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
+        trusted_proxies: Sequence[str] = (),
     ) -> None:
         """``tls_bytes_max``: for what TLS reads ahead of all bodies. ``other_domains``: those that only other members serve."""
+        self.probes = Probes(settings.domains)
+        self._proxies = TrustedProxies(trusted_proxies) if trusted_proxies else None
         self._other_domains = other_domains
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
@@ -136,6 +143,8 @@ class S3App:
                 log.error("s3.request.failed", error=repr(error), operation=record.operation)
                 status, record.error_code = 500, InternalError.code
                 connection.abort()
+            if record.is_probe:  # a 503 from a probe must not count as a failed S3 request
+                return
             seconds = time.perf_counter() - started
             self._requests.add(1, record.operation, str(status))
             self._seconds.observe(seconds, record.operation)
@@ -219,6 +228,14 @@ class S3App:
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
         head = record.head = parse_head(wire)
         record.resource = printable(head.path)
+        if head.path in PROBE_PATHS and (probed := await self.probes.answer(head)) is not None:
+            record.is_probe = True
+            return probed
+        if self._proxies is not None:
+            origin = self._proxies.client_behind(record.address, record.scheme, head.headers)
+            if origin is not None:
+                record.address, record.scheme = origin
+                record.tls_version = ""  # the connection's version is that of the proxy
         if self._gate is not None and may_name_bucket(host := head.headers.get("host", "")):
             body.is_held_back = True
             await self._check_host(host)
@@ -227,7 +244,9 @@ class S3App:
         if self._gate is None or self._dispatch is None:
             # Ends the connection: behind a balancer the next attempt may reach a node that serves.
             raise ServiceUnavailable(
-                message="This node is starting, or its cluster is not formed yet.", close=True
+                message="This node is starting, or its cluster is not formed yet.",
+                headers=_WAIT_FOR_START,
+                close=True,
             )
         body.is_held_back = True  # until it has its room
         if "origin" in head.headers and self._cors is not None:

@@ -53,7 +53,7 @@ def context_of_request(
     found = {
         "aws:currenttime": now_s,
         "aws:epochtime": now_s,
-        "aws:securetransport": "true" if client.tls_version else "false",
+        "aws:securetransport": "true" if client.scheme == "https" else "false",
         "aws:principalisawsservice": "false",
         "aws:requestedregion": region,
         "aws:viaawsservice": "false",

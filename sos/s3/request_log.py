@@ -44,6 +44,7 @@ class RequestRecord:
         "cors",
         "error_code",
         "head",
+        "is_probe",
         "key",
         "operation",
         "resource",
@@ -59,6 +60,7 @@ class RequestRecord:
         self.tls_version = connection.tls_version
         self.head: RequestHead | None = None
         self.cors: Sequence[tuple[str, str]] = ()
+        self.is_probe = False
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""
 

@@ -11,7 +11,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -217,6 +217,7 @@ def serve(
     settings: S3Settings | None = None,
     tls: ssl.SSLContext | None = None,
     is_open: bool = True,
+    trusted_proxies: Sequence[str] = (),
 ) -> Iterator[Endpoint]:
     """An endpoint over a fresh catalog in ``data``."""
     settings = settings or S3Settings()
@@ -227,7 +228,7 @@ def serve(
 
     async def main() -> None:
         stop.append(asyncio.Event())
-        async with _Parts(data, settings, tls, is_open) as endpoint:
+        async with _Parts(data, settings, tls, is_open, trusted_proxies) as endpoint:
             started.append(endpoint)
             ready.set()
             await stop[0].wait()
@@ -250,12 +251,18 @@ class _Parts:
     """Builds an endpoint as ``sos.gateway`` does, and takes it down."""
 
     def __init__(
-        self, data: Path, settings: S3Settings, tls: ssl.SSLContext | None, is_open: bool
+        self,
+        data: Path,
+        settings: S3Settings,
+        tls: ssl.SSLContext | None,
+        is_open: bool,
+        trusted_proxies: Sequence[str],
     ) -> None:
         self._data = data
         self._settings = settings
         self._tls = tls
         self._is_open = is_open
+        self._trusted_proxies = trusted_proxies
 
     async def __aenter__(self) -> Endpoint:
         clock, ids = SystemClock(), SystemIds()
@@ -297,6 +304,7 @@ class _Parts:
             metrics=Metrics(),
             clock=SystemClock(),
             shows_index=True,
+            trusted_proxies=self._trusted_proxies,
         )
         gate = Gate(access, settings=self._settings, clock=clock)
         handlers = Handlers(
@@ -311,6 +319,7 @@ class _Parts:
         )
         if self._is_open:
             app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
+            app.probes.open(access)
         self._server = HttpServer(app)
         listener = socket.create_server(("127.0.0.1", 0))
         port = listener.getsockname()[1]

@@ -15,7 +15,8 @@ from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
 @pytest.fixture(scope="module")
 def endpoint(tmp_path_factory):
     settings = S3Settings(domains=("s3.test",))
-    with serve(tmp_path_factory.mktemp("node"), settings=settings) as endpoint:
+    data = tmp_path_factory.mktemp("node")
+    with serve(data, settings=settings, trusted_proxies=["127.0.0.1/32"]) as endpoint:
         with endpoint.client() as client:
             assert client.request("PUT", "/logs").status == 200
         yield endpoint
@@ -129,6 +130,14 @@ def test_anonymous_request_does_not_inherit_the_key_of_its_connection(client, li
 
     assert (line["access_key"], line["error_code"]) == ("", "AccessDenied")
     assert "claimed_access_key" not in line
+
+
+def test_forwarded_client_belongs_to_one_request_of_a_connection(client, line_of):
+    forwarded = line_of(unsigned(client, "/logs/k", "X-Forwarded-For: 192.0.2.1"))
+    direct = line_of(unsigned(client, "/logs/k"))
+
+    assert (forwarded["client"], forwarded["proxy"]) == ("192.0.2.1", "127.0.0.1")
+    assert (direct["client"], direct.get("proxy")) == ("127.0.0.1", None)
 
 
 def test_key_and_user_agent_stay_data(client, line_of):

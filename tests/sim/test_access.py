@@ -53,6 +53,7 @@ class Someone:
     """The other end of a connection, and what the judge knows of the cluster."""
 
     address = "10.0.0.1"
+    scheme = "http"
     tls_version = ""
     owner_id = "0a" * 32
 
