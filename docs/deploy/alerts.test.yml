@@ -14,11 +14,29 @@ tests:
       - {series: 'sos_member_in_sync{member="n2"}', values: 1x15 0x15}
       - {series: 'sos_s3_requests_total{status="200"}', values: 0+1000x30}
       - {series: 'sos_s3_requests_total{status="404"}', values: 0+1000x30}
+      - {series: 'sos_s3_requests_total{status="501"}', values: 0+500x30}
       - {series: 'sos_s3_requests_total{status="503"}', values: 0+5x30}
       - {series: 'sos_replicas_lost_total{instance="n1"}', values: 0x10 1x20}
       - {series: 'sos_disk_free_bytes{process="core"}', values: 1000000-1x30}
     promql_expr_test:
       - {expr: &firing 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: []}
+
+  - name: a healthy cluster does not hide the faults of other clusters
+    interval: 1m
+    input_series:
+      - {series: 'sos_raft_has_leader{process="core",cluster="healthy"}', values: 1x20}
+      - {series: 'up{job="sos",cluster="healthy"}', values: 1x20}
+      - {series: 'sos_s3_requests_total{status="200",cluster="healthy"}', values: 0+9000x20}
+      - {series: 'sos_raft_has_leader{process="core",cluster="split"}', values: 0x20}
+      - {series: 'sos_s3_requests_total{status="503",cluster="split"}', values: 0+5x20}
+      - {series: 'up{job="sos",cluster="unformed"}', values: 1x20}
+    promql_expr_test:
+      - expr: group by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SosNoLeader",cluster="split"}', value: 1}
+          - {labels: '{alertname="SosNoLeader",cluster="unformed"}', value: 1}
+          - {labels: '{alertname="SosRequestErrors",cluster="split"}', value: 1}
 
   - name: no node belongs to a cluster
     interval: 1m

@@ -1,5 +1,6 @@
 # Prometheus alert rules for SOS. Each says what an operator does; `sos doctor` says the same from the shell.
 # tests/integration/test_monitoring.py checks that every metric named here is exported by a real node.
+# If one Prometheus scrapes several clusters, give their targets a `cluster` label.
 groups:
   - name: sos
     rules:
@@ -13,21 +14,23 @@ groups:
           action: "Start it again with its data directory; before any other step: sos doctor."
       - alert: SosNoLeader
         # Nodes that all wait, damaged or empty, export no such series.
-        expr: (max(sos_raft_has_leader{process="core"}) or vector(0)) == 0
+        expr: >
+          (max by (cluster) (sos_raft_has_leader{process="core"})
+          or 0 * max by (cluster) (up{job="sos"}) or on() vector(0)) == 0
         for: 15s
         labels: {severity: page}
         annotations:
           summary: "No node knows a leader: nothing is written or read"
           action: "Bring back a majority of the nodes, their network and room on their disks; never wipe a directory."
       - alert: SosMemberUnreachable
-        expr: min by (member) (sos_member_reachable) == 0
+        expr: min by (cluster, member) (sos_member_reachable) == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.member }} is not reachable: of three nodes no other may fail now"
           action: "Start it; if the machine is gone for good: sos member replace."
       - alert: SosMemberNotInSync
-        expr: min by (member) (sos_member_in_sync) == 0
+        expr: min by (cluster, member) (sos_member_in_sync) == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -48,7 +51,7 @@ groups:
           summary: "{{ $labels.instance }} has no room left: it takes no log entries"
           action: "Free space on that file system; docs/operations.md, Disks."
       - alert: SosDiskSlow
-        expr: histogram_quantile(0.5, sum by (le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.5, sum by (cluster, le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -62,20 +65,24 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full within three days at this rate"
           action: "Plan for more room."
       - alert: SosDamagedBlobs
-        expr: max(sos_damaged_blobs{process="core"}) > 0
+        expr: max by (cluster) (sos_damaged_blobs{process="core"}) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} blobs are damaged on all members: their objects answer 500"
           action: "sos scrub names them; docs/operations.md, Damage."
       - alert: SosReplicasRot
-        expr: sum by (instance) (increase(sos_replicas_lost_total[1d])) > 3
+        expr: sum by (cluster, instance) (increase(sos_replicas_lost_total[1d])) > 3
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} finds replicas of its own bad or missing again and again"
           action: "They are made again, but its disk may be dying: see dmesg and SMART; docs/operations.md, Damage."
       - alert: SosUnreachableBlobs
         # Those that are damaged on all members are unreachable, too; they have no sample until a gateway has looked.
-        expr: max(sos_unreachable_blobs{process="core"}) - (max(sos_damaged_blobs{process="core"}) or vector(0)) > 0 and on() min(sos_member_reachable) == 0
+        expr: >
+          (max by (cluster) (sos_unreachable_blobs{process="core"})
+          - max by (cluster) (sos_damaged_blobs{process="core"})
+          or max by (cluster) (sos_unreachable_blobs{process="core"})) > 0
+          and min by (cluster) (sos_member_reachable) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -96,15 +103,16 @@ groups:
           summary: "Gateways of {{ $labels.instance }} end again and again, and with them their requests"
           action: "Its log says how; if they are killed, see dmesg and give the node more memory."
       - alert: SosElections
-        expr: delta(max(sos_raft_term{process="core"})[10m:15s]) > 5
+        expr: delta(max by (cluster) (sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "More than five elections in ten minutes"
           action: "A node or its network stalls: compare sos_barrier_seconds and the disks of the nodes."
       - alert: SosRequestErrors
+        # 501 answers a request for a feature that SOS does not have; the cluster is healthy.
         expr: >
-          sum(rate(sos_s3_requests_total{status=~"5.."}[5m]))
-          / sum(rate(sos_s3_requests_total[5m])) > 0.01
+          sum by (cluster) (rate(sos_s3_requests_total{status=~"5..",status!="501"}[5m]))
+          / sum by (cluster) (rate(sos_s3_requests_total[5m])) > 0.01
         for: 5m
         labels: {severity: page}
         annotations:
@@ -112,7 +120,7 @@ groups:
           action: "sos doctor; the message of a 503 says which node refuses, and why."
       - alert: SosSlowRequests
         expr: >
-          histogram_quantile(0.99, sum by (le) (rate(sos_s3_request_seconds_bucket{operation=~"GetObject|HeadObject|PutObject"}[5m]))) > 1
+          histogram_quantile(0.99, sum by (cluster, le) (rate(sos_s3_request_seconds_bucket{operation=~"GetObject|HeadObject|PutObject"}[5m]))) > 1
         for: 10m
         labels: {severity: ticket}
         annotations:
