@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
@@ -42,11 +43,15 @@ _RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP 
 _SENDING_BYTES_MAX: Final = 1 * MIB
 _MOVING_BYTES_MIN: Final = 32 * KIB  # a body that gets less far stands still
 _LOOK_S: Final = 1.0
+if sys.platform == "darwin":  # the command line imports this module there
+    _TCP_KEEPIDLE: Final = socket.TCP_KEEPALIVE
+else:
+    _TCP_KEEPIDLE: Final = socket.TCP_KEEPIDLE
 # Keepalive (RFC 9293 3.8.4): who only waits for an answer hears nothing of a machine that lost power, even once it is back.
 # A probe every 5 s; a minute without an answer to any ends the connection.
 _SOCKET_OPTIONS: Final = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 5),
+    (socket.IPPROTO_TCP, _TCP_KEEPIDLE, 5),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 12),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),

@@ -9,6 +9,7 @@ import click
 
 from sos import __version__
 from sos.cli.options import given_flags, node_options
+from sos.cli.platforms import require_linux
 from sos.config import ConfigProblems, describe, load
 from sos.errors import SosError, StartRefused
 
@@ -29,6 +30,18 @@ class _Commands(click.Group):
         "scrub": ("sos.cli.scrub", "scrub"),
         "verify": ("sos.cli.verify", "verify"),
     }
+
+    # These run a node, or open a node's data directory.
+    _LINUX_ONLY: Final = frozenset({"demo", "recover", "rejoin", "serve", "verify"})
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        name, command, rest = super().resolve_command(ctx, args)
+        wants_help = ctx.resilient_parsing or not set(rest).isdisjoint(ctx.help_option_names)
+        if name in self._LINUX_ONLY and not wants_help:
+            require_linux(f"sos {name}")
+        return name, command, rest
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self._LAZY])

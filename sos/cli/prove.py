@@ -20,6 +20,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from sos.cli.platforms import require_linux
 from sos.prove.breaking import FAULTS, check_local
 from sos.prove.client import Credentials
 from sos.prove.document import to_document
@@ -158,6 +159,7 @@ def prove(
     files = [path for path in (json_file, html_file) if path is not None]
     cluster = None
     if local:
+        require_linux("sos prove --local")
         _empty(files)
         cluster = LocalCluster()
         parsed, credentials = cluster.endpoints(), cluster.credentials
