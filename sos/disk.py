@@ -23,6 +23,7 @@ from sos.errors import DISK_FAULT_ERRNOS, EXIT_DISK, DiskFull, FatalStop, StartR
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
+_ZEROS_BYTES: Final = 1 << 20
 
 _Bytes = bytes | bytearray | memoryview
 _Target = TypeVar("_Target")
@@ -34,6 +35,14 @@ class FileIdentity:
 
     inode: int
     birth_ns: int
+
+    def matches(self, other: FileIdentity) -> bool:
+        """Whether both describe the same file.
+
+        Birth times count only if both are known: another C library or seccomp profile may hide them.
+        """
+        is_birth_known = self.birth_ns != 0 and other.birth_ns != 0
+        return self.inode == other.inode and (not is_birth_known or self.birth_ns == other.birth_ns)
 
 
 class File(Protocol):
@@ -133,6 +142,23 @@ class Disk(Protocol):
         ...
 
 
+def preallocate(descriptor: int, offset: int, count: int) -> None:
+    """Allocate disk blocks for a range of a file.
+
+    Where the file system has no ``fallocate``, glibc writes to each block and musl reports
+    EOPNOTSUPP. This function then appends zeros up to the end of the range. It never writes inside
+    the file, where it could race with another writer. Raises: OSError.
+    """
+    try:
+        os.posix_fallocate(descriptor, offset, count)
+    except OSError as error:
+        if error.errno != errno.EOPNOTSUPP:
+            raise
+        stop = offset + count
+        for start in range(os.fstat(descriptor).st_size, stop, _ZEROS_BYTES):
+            write_all(os.pwrite, descriptor, bytes(min(_ZEROS_BYTES, stop - start)), start)
+
+
 def write_all(
     pwrite: Callable[[_Target, _Bytes, int], int], target: _Target, data: _Bytes, offset: int
 ) -> None:
@@ -210,7 +236,7 @@ class SystemFile:
 
     def fallocate(self, offset: int, count: int) -> None:
         try:
-            os.posix_fallocate(self._fd, offset, count)
+            preallocate(self._fd, offset, count)
         except OSError as error:
             raise _told_apart(error, self._path) from error
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Final
 
-from sos.disk import is_no_space
+from sos.disk import is_no_space, preallocate
 from sos.disk_sizes import disk_sizes, free_bytes
 from sos.errors import EXIT_DISK, StartRefused
 from sos.settings import Config
@@ -77,7 +77,7 @@ def _lacks_room(directory: Path, size_bytes: int) -> bool:
         return True
     try:
         with TemporaryFile(dir=directory) as file:
-            os.posix_fallocate(file.fileno(), 0, size_bytes)
+            preallocate(file.fileno(), 0, size_bytes)
     except OSError as error:
         return is_no_space(error)
     return False

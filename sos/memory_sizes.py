@@ -53,6 +53,7 @@ def memory_bytes(groups: str = _GROUPS, own_groups: str = "/proc/self/cgroup") -
         _, controllers, path = line.split(":", 2)
         if not controllers:
             limits += _limits_up(groups, path, "memory.max")
+            limits += _limits_up(groups, path, "memory.high")  # the kernel throttles above it
         elif "memory" in controllers.split(","):
             limits += _limits_up(f"{groups}/memory", path, "memory.limit_in_bytes")
     return min(limits)

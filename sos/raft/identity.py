@@ -501,7 +501,7 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
     if parsed is None:
         raise StartRefused(f"{file_path} is damaged: {REJOIN_ADVICE}", exit_code=EXIT_DAMAGE)
     identity, recorded = parsed
-    return FoundIdentity(identity=identity, is_copy=recorded != own)
+    return FoundIdentity(identity=identity, is_copy=not recorded.matches(own))
 
 
 def _refuse_foreign_content(disk: Disk, path: str) -> None:

@@ -69,7 +69,7 @@ def test_connections_that_are_open_at_the_end_are_no_bug() -> None:
         (b"GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2", b"400"),
         (b"GET / HTTP/1.1\r\nTransfer-Encoding: chunked", b"411"),
         (b"GET / HTTP/0.9", b"400"),
-        (b"GET http://x/ HTTP/1.1", b"400"),
+        (b"GET ftp://x/ HTTP/1.1", b"400"),
         (b"GET / HTTP/1.1\r\nA: " + b"x" * 20_000, b"431"),
         (b"GET / HTTP/1.1" + b"".join(b"\r\na%d:" % number for number in range(200)), b"431"),
         (b"GET / HTTP/1.1\r\n folded: x", b"400"),

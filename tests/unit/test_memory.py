@@ -38,6 +38,7 @@ def test_a_small_machine_gets_less_of_everything() -> None:
     [
         ("0::/a/b\n", {"a/memory.max": "5000", "a/b/memory.max": "max"}, 5000),
         ("0::/\n", {"memory.max": "7000"}, 7000),  # in a container
+        ("0::/\n", {"memory.max": "7000", "memory.high": "6000"}, 6000),
         ("4:memory:/x\n0::/\n", {"memory/x/memory.limit_in_bytes": "9000"}, 9000),
         ("4:memory:/not-seen-here\n", {"memory/memory.limit_in_bytes": "9000"}, 9000),
     ],
