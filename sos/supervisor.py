@@ -409,7 +409,8 @@ class _Reviver:
         helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and is_noted)
         is_again = helps and now - self._started.get(code, -inf) < _REVIVAL_CALM_S
         if is_again:
-            do = "check its disk" if code == EXIT_DAMAGE else "give it more memory or descriptors"
+            short = "give it more memory, address space or descriptors, as its last error says"
+            do = "check its disk" if code == EXIT_DAMAGE else short
             sys.stderr.write(
                 f"sos: the node ended with {code} twice within a minute, and stays down: {do}\n"
             )

@@ -10,35 +10,40 @@ forks with it open.
 from __future__ import annotations
 
 import errno
-import mmap
 import os
 import shutil
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol, cast
 
 import lmdb
 
+from sos.catalog.address_space import can_map, describe_exhaustion
 from sos.catalog.free_pages import highest_page, lacks_only_free_pages
-from sos.disk import is_no_space, name_exists, telling_full, write_all
+from sos.disk import is_no_space, name_exists, preallocate, telling_full, write_all
 from sos.errors import (
     DISK_FAULT_ERRNOS,
     SHORTAGE_ERRNOS,
     Corruption,
     DiskFull,
+    NodeUnavailable,
     Shortage,
     SosError,
-    Unavailable,
 )
-from sos.limits import COPY_SYNC_BYTES
+from sos.limits import COPY_SYNC_BYTES, MIB
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
 LmdbMemoryError = lmdb.MemoryError
 MapFullError = lmdb.MapFullError
 MapResizedError = lmdb.MapResizedError
+
+
+class MapLost(lmdb.MemoryError):
+    """LMDB unmapped the file and could not map it again: the environment must be reopened."""
 
 
 _SHORT: Final = (lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.MemoryError)
@@ -59,13 +64,14 @@ def meaning_of(error: LmdbError) -> SosError | None:
     if _is_short(error):
         return Shortage(f"catalog: {error}")
     if isinstance(error, lmdb.DiskError):
-        return Unavailable(f"catalog: {error}")
+        return NodeUnavailable("its disk failed to read the catalog")
     return None
 
 
 def failed_check(error: LmdbError, what: object) -> Corruption | Shortage:
     """Why ``what`` did not pass a check whose calls no client chooses: it is damaged, unless this process lacks something."""
-    return (Shortage if _is_short(error) else Corruption)(f"{what}: {error}")
+    is_short = _is_short(error) or isinstance(error, MapFullError)
+    return (Shortage if is_short else Corruption)(f"{what}: {error}")
 
 
 def _is_short(error: LmdbError) -> bool:
@@ -113,9 +119,14 @@ class Transaction(Protocol):
     def abort(self) -> None: ...
 
 
-# Address space, not memory or disk: the file is as long as its pages. 100 million objects with inline bodies need
-# more than 1 TiB of disk; enlarging the map later would need a moment without readers.
+# A map takes address space, not memory or disk. Where address space is plentiful, the first map is
+# so large that it hardly ever grows. Elsewhere it is about twice the catalog's size.
 MAP_BYTES: Final = 1 << 40
+_PLENTIFUL_MAPS: Final = 8  # a process maps several catalogs while it installs a snapshot
+_HEADROOM_BYTES: Final = 32 * MIB  # of a small catalog
+_HEADROOM_BYTES_MIN: Final = 4 * MIB
+# LMDB 0.9's format, which ``free_pages`` reads, whatever LMDB_DEFAULT_LIB_VERSION says.
+_NEW_FILE_LIB_VERSION: Final = 0
 READERS_MAX: Final = 254  # fits 16 KiB of lock file
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
@@ -127,21 +138,27 @@ POINTER: Final = "current"
 
 
 # --- environments ---------------------------------------------------------------------------------
-def open_writer(directory: Path) -> Environment:
+def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
     """The environment of a generation, for the one process that writes it.
 
     ``metasync=False``: a commit syncs its data pages, and its meta page becomes durable with the next commit. A
     power cut may take back the last transaction, never tear one; the journal is replayed over it.
 
     The file is written, not mapped for writing: where a page finds no room the commit fails, and nobody dies of
-    SIGBUS. Raises: LmdbError, Corruption, DiskFull, OSError.
+    SIGBUS.
+
+    ``expected_bytes``: how much a caller writes that does not grow the map.
+    Raises: LmdbError, Corruption, DiskFull, OSError.
     """
     with telling_full(directory):
         _prepare_lock_file(directory)
+    stored_bytes = _file_bytes(directory / DATA_FILE)
     try:
         environment = lmdb.open(
             str(directory),
-            map_size=MAP_BYTES,
+            map_size=_first_map_bytes(stored_bytes + expected_bytes),
+            # None selects the format of the existing file; the library's stub omits that value.
+            lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,  # type: ignore[arg-type]
             mode=0o600,
             metasync=False,
             max_readers=READERS_MAX,
@@ -170,16 +187,19 @@ def _check_last_page(error: LmdbError, file: Path) -> None:
     Raises: Corruption, OSError.
     """
     if isinstance(error, lmdb.MemoryError) and file.exists():
-        last_page = highest_page(file)
-        if last_page * mmap.PAGESIZE > MAP_BYTES:
+        last_page, page_bytes = highest_page(file)
+        if last_page * page_bytes > file.stat().st_size and not lacks_only_free_pages(file):
             raise Corruption(f"{file} names page {last_page} as its last") from error
 
 
 def open_reader(directory: Path) -> Environment:
-    """The environment of a generation, read-only, next to a writer in another process."""
+    """The environment of a generation, read-only, next to a writer in another process.
+
+    Raises: LmdbError, OSError.
+    """
     return lmdb.open(
         str(directory),
-        map_size=MAP_BYTES,
+        map_size=_first_map_bytes(_file_bytes(directory / DATA_FILE)),
         readonly=True,
         create=False,
         max_readers=READERS_MAX,
@@ -190,11 +210,14 @@ def open_reader(directory: Path) -> Environment:
 def open_copy(file: Path) -> Environment:
     """A copy that no process writes, as a single file. Raises: LmdbError, Corruption, OSError."""
     try:
+        # LMDB raises the size to that of the pages in use, and a copy does not grow.
         return lmdb.open(
-            str(file), subdir=False, map_size=MAP_BYTES, readonly=True, create=False, lock=False
+            str(file), subdir=False, map_size=MIB, readonly=True, create=False, lock=False
         )
     except LmdbError as error:
         _check_last_page(error, file)
+        if isinstance(error, lmdb.MemoryError) and not can_map(size := _file_bytes(file)):
+            raise lmdb.MemoryError(describe_exhaustion(size)) from error
         raise
 
 
@@ -271,7 +294,7 @@ class GrowthRoom:
         stop = used + ahead_bytes + ahead_bytes // 2
         descriptor = os.open(self._file, os.O_RDWR | os.O_CLOEXEC)
         try:
-            os.posix_fallocate(descriptor, used, stop - used)
+            preallocate(descriptor, used, stop - used)
         except OSError as error:
             if is_no_space(error):
                 return False
@@ -286,7 +309,7 @@ def _prepare_lock_file(directory: Path) -> None:
     """Preallocate the file that readers and writer share: on a full disk its mapping would be SIGBUS."""
     descriptor = os.open(directory / "lock.mdb", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        os.posix_fallocate(descriptor, 0, _LOCK_FILE_BYTES)
+        preallocate(descriptor, 0, _LOCK_FILE_BYTES)
     finally:
         os.close(descriptor)
 
@@ -294,6 +317,119 @@ def _prepare_lock_file(directory: Path) -> None:
 def begin(environment: Environment, *, write: bool = False) -> Transaction:
     """A transaction; a writing one must end in the thread that began it. Raises: LmdbError."""
     return cast(Transaction, environment.begin(write=write))
+
+
+def reading_processes(environment: Environment) -> set[int]:
+    """The ids of the processes that have a read transaction open."""
+    rows = (line.split() for line in environment.readers().splitlines()[1:])
+    return {int(pid) for pid, _, transaction in rows if transaction != "-"}
+
+
+# --- the size of the map --------------------------------------------------------------------------
+def map_bytes(environment: Environment) -> int:
+    """The size of this process's map. Each process chooses its own; the file's is ignored."""
+    size_bytes: int = environment.info()["map_size"]
+    return size_bytes
+
+
+def _first_map_bytes(needed_bytes: int) -> int:
+    """Raises: LmdbMemoryError, OSError."""
+    if needed_bytes <= MAP_BYTES // 2 and can_map(_PLENTIFUL_MAPS * MAP_BYTES):
+        return MAP_BYTES
+    return _fitting_map_bytes(needed_bytes)
+
+
+def _file_bytes(file: Path) -> int:
+    """0 if the file does not exist. Raises: OSError."""
+    try:
+        return file.stat().st_size
+    except FileNotFoundError:
+        return 0
+
+
+def _fitting_map_bytes(needed_bytes: int, *, replaced_bytes: int = 0) -> int:
+    """Twice ``needed_bytes``, or less if that does not fit. Raises: LmdbMemoryError, OSError."""
+    headroom_bytes = max(needed_bytes, _HEADROOM_BYTES)
+    while True:
+        size_bytes = (needed_bytes + headroom_bytes) // MIB * MIB
+        if can_map(size_bytes, replaced_bytes=replaced_bytes):
+            return size_bytes
+        headroom_bytes //= 2
+        if headroom_bytes < _HEADROOM_BYTES_MIN:
+            raise lmdb.MemoryError(describe_exhaustion(size_bytes))
+
+
+class MapResizer:
+    """Enlarges a process's map while none of its transactions uses the map.
+
+    LMDB unmaps the file to resize, which ends every transaction of the process. Other processes are
+    not affected. A thread other than the resizing one must begin its transactions inside ``pinned``.
+    """
+
+    def __init__(self) -> None:
+        self._unpinned = threading.Condition()
+        self._pins = 0
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Keep the map in place for the duration of the block."""
+        with self._unpinned:
+            self._pins += 1
+        try:
+            yield
+        finally:
+            with self._unpinned:
+                self._pins -= 1
+                self._unpinned.notify_all()
+
+    def grow(self, environment: Environment, *, waits: bool = False) -> bool:
+        """Enlarge a map that proved too small. Returns False if a transaction uses the map.
+
+        ``waits``: block until no thread is inside ``pinned``.
+        Raises: LmdbMemoryError if the address space is exhausted; OSError; MapLost.
+        """
+        old_bytes = map_bytes(environment)
+        needed_bytes = max(used_bytes(environment), old_bytes)
+        size_bytes = _fitting_map_bytes(needed_bytes, replaced_bytes=old_bytes)
+        return self._resize(environment, size_bytes, waits=waits)
+
+    def grow_ahead(self, environment: Environment) -> None:
+        """Enlarge a map whose headroom is half gone, if that is possible now.
+
+        This leaves a long transaction, such as a snapshot copy, time to end before the map is full.
+        Raises: MapLost.
+        """
+        used, old_bytes = used_bytes(environment), map_bytes(environment)
+        size_bytes = (used + max(used, _HEADROOM_BYTES)) // MIB * MIB
+        if 2 * (old_bytes - used) >= size_bytes - used:
+            return
+        # Without a descriptor to measure the address space, a later call tries again.
+        with suppress(OSError):
+            if can_map(size_bytes, replaced_bytes=old_bytes):
+                self._resize(environment, size_bytes, waits=False)
+
+    def close_if_unused(self, environment: Environment) -> bool:
+        """Close the environment to free its addresses. Returns False if a transaction uses it."""
+        with self._unpinned:
+            if self._is_in_use(environment):
+                return False
+            environment.close()
+        return True
+
+    def _is_in_use(self, environment: Environment) -> bool:
+        return self._pins > 0 or os.getpid() in reading_processes(environment)
+
+    def _resize(self, environment: Environment, size_bytes: int, *, waits: bool) -> bool:
+        with self._unpinned:
+            if waits:
+                self._unpinned.wait_for(lambda: not self._pins)
+            if self._is_in_use(environment):
+                return False
+            try:
+                environment.set_mapsize(size_bytes)
+            except LmdbError as error:
+                raise MapLost(describe_exhaustion(size_bytes)) from error
+        return True
 
 
 # --- generations ----------------------------------------------------------------------------------

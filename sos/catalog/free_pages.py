@@ -6,7 +6,6 @@ LMDB 0.9 lays it out, while nobody writes it (docs/decisions/0094).
 
 from __future__ import annotations
 
-import mmap
 import os
 import struct
 from collections.abc import Iterator
@@ -51,13 +50,18 @@ def lacks_only_free_pages(file: Path) -> bool:
     return False
 
 
-def highest_page(file: Path) -> int:
-    """The highest that a meta page names as the last one; 0 of a file that has none. Raises: OSError."""
+def highest_page(file: Path) -> tuple[int, int]:
+    """The highest page that a meta page names as the last one, and the page size.
+
+    Both are 0 for a file without meta pages, or of another layout. Raises: OSError.
+    """
     with file.open("rb", buffering=0) as opened:
-        metas = [
-            os.pread(opened.fileno(), _META.size, n * mmap.PAGESIZE) for n in range(_META_PAGES)
-        ]
-    return max((_META.unpack(meta)[-2] for meta in metas if len(meta) == _META.size), default=0)
+        first = os.pread(opened.fileno(), _META.size, 0)
+        if len(first) < _META.size or not _has_layout(opened.fileno()):
+            return 0, 0
+        page_bytes = _META.unpack(first)[0]
+        metas = (first, os.pread(opened.fileno(), _META.size, page_bytes))
+    return max(_META.unpack(meta)[-2] for meta in metas if len(meta) == _META.size), page_bytes
 
 
 def _has_layout(descriptor: int) -> bool:

@@ -33,6 +33,7 @@ from sos.catalog.environment import (
     open_writer,
     read_pointer,
     sync_path,
+    used_bytes,
 )
 from sos.catalog.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
@@ -55,7 +56,10 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
     generation = read_pointer(directory)
     file = generation_directory(directory, generation) / DATA_FILE
     path = make_generation(directory, generation + 1)
-    with closing(open_copy(file)) as old, closing(open_writer(path)) as new:
+    with (
+        closing(open_copy(file)) as old,
+        closing(open_writer(path, expected_bytes=used_bytes(old))) as new,
+    ):
         check_length(old, file)
         copied, left_out = _copy_sound(begin(old), new)
         with View(begin(new), 0) as view:

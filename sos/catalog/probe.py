@@ -34,7 +34,7 @@ from sos.catalog.reader import CatalogReader
 from sos.catalog.seeking import is_small_body
 from sos.catalog.store import SCANNED_BYTES_MAX, check_format, check_sum, verify_snapshot
 from sos.catalog.views import View
-from sos.errors import EXIT_DAMAGE, BadRow, Corruption, MadeByNewer
+from sos.errors import EXIT_DAMAGE, EXIT_SHORT, BadRow, Corruption, MadeByNewer, Shortage
 
 
 def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
@@ -121,6 +121,9 @@ def main() -> int:
     except MadeByNewer as error:
         sys.stderr.write(f"{error}\n")
         return error.exit_code
+    except Shortage as error:
+        sys.stderr.write(f"{error}\n")
+        return EXIT_SHORT
     except (Corruption, FileNotFoundError) as error:
         sys.stderr.write(f"{error}\n")
         return EXIT_DAMAGE

@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from sos.catalog.environment import (
+    MAP_BYTES,
     Environment,
     LmdbError,
+    LmdbMemoryError,
+    MapLost,
     MapResizedError,
+    MapResizer,
     copy_environment,
     generation_directory,
     live_bytes,
+    map_bytes,
     meaning_of,
     open_reader,
     read_pointer,
 )
 from sos.catalog.views import View, open_view
-from sos.errors import SosError, shortage_of
+from sos.errors import NodeUnavailable, Shortage, SosError, shortage_of
+from sos.telemetry import log
 
 _REOPENS_MAX = 10
 
@@ -34,7 +42,11 @@ class CatalogReader:
 
     def __init__(self, directory: str | Path) -> None:
         self._directory = Path(directory)
+        self._resizer = MapResizer()
+        self._logged_shortage = ""
+        self._is_closed = False  # by a lack of address space; the next view reopens
         self._generation, self._environment = self._open_current()
+        self._has_small_map = map_bytes(self._environment) < MAP_BYTES
 
     @property
     def generation(self) -> int:
@@ -60,14 +72,20 @@ class CatalogReader:
 
     def refresh(self) -> bool:
         """Adopt another generation if the pointer names one; whether it did. Raises: Corruption, Unavailable."""
-        try:
-            if read_pointer(self._directory) == self._generation:
+        with self._reporting_shortage():
+            if not self._is_closed and read_pointer(self._directory) == self._generation:
+                self._resizer.grow_ahead(self._environment)
                 return False
-            self._generation, self._environment = self._open_current()
-        except OSError as error:
-            if (shortage := shortage_of(error)) is None:
-                raise
-            raise shortage from error
+            try:
+                self._generation, self._environment = self._open_current()
+            except Shortage as error:
+                # The map of the replaced generation may be what leaves no room for the new one.
+                if self._is_closed or not self._resizer.close_if_unused(self._environment):
+                    self._log_shortage(error)
+                    raise
+                self._is_closed = True
+                self._generation, self._environment = self._open_current()
+            self._is_closed = False
         return True
 
     def copy_snapshot(self, file: str | Path) -> None:
@@ -76,7 +94,8 @@ class CatalogReader:
         Long: run it in a thread, after ``refresh`` in the thread that takes the views: an environment may be
         opened only once in a process. Raises: FileExistsError, LmdbError, OSError.
         """
-        copy_environment(self._environment, Path(file))
+        with self._resizer.pinned():
+            copy_environment(self._environment, Path(file))
 
     def live_bytes(self) -> int:
         """What a copy takes."""
@@ -87,11 +106,40 @@ class CatalogReader:
         self._environment.close()
 
     def _begin(self) -> View:
+        if self._is_closed:
+            self.refresh()
+        elif self._has_small_map:
+            with self._reporting_shortage():
+                self._resizer.grow_ahead(self._environment)
+        while True:
+            try:
+                return open_view(self._environment, self._generation)
+            except MapResizedError as error:  # the catalog has outgrown this process's map
+                with self._reporting_shortage():
+                    if not self._resizer.grow(self._environment):
+                        raise NodeUnavailable("its catalog map must grow and is in use") from error
+
+    @contextmanager
+    def _reporting_shortage(self) -> Iterator[None]:
+        """Raises: Unavailable, for a lack of address space, memory or descriptors."""
         try:
-            return open_view(self._environment, self._generation)
-        except MapResizedError:
-            self._environment.set_mapsize(0)  # adopt what the writer made of it
-            return open_view(self._environment, self._generation)
+            yield
+        except LmdbMemoryError as error:
+            if isinstance(error, MapLost):
+                self._environment.close()
+                self._is_closed = True
+            self._log_shortage(error)
+            raise Shortage(str(error)) from error
+        except OSError as error:
+            if (shortage := shortage_of(error)) is None:
+                raise
+            raise shortage from error
+
+    def _log_shortage(self, error: Exception) -> None:
+        """Log a cause once, although every request meets it."""
+        if str(error) != self._logged_shortage:
+            self._logged_shortage = str(error)
+            log.error("catalog.map.failed", reason=str(error))
 
     def _open_current(self) -> tuple[int, Environment]:
         """Open what the pointer names; it may be replaced, and its directory removed, in between."""
@@ -101,7 +149,8 @@ class CatalogReader:
                 path = generation_directory(self._directory, generation)
                 return generation, open_reader(path)
             except LmdbError as error:
-                if read_pointer(self._directory) != generation:
+                is_outgrown = isinstance(error, MapResizedError)
+                if is_outgrown or read_pointer(self._directory) != generation:
                     continue
                 meaning = meaning_of(error)
                 if meaning is None:

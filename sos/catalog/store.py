@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from sos.catalog import records
 from sos.catalog.answers import CopyPoint, MemberList
@@ -19,6 +19,8 @@ from sos.catalog.environment import (
     GrowthRoom,
     LmdbError,
     LmdbMemoryError,
+    MapFullError,
+    MapResizer,
     begin,
     checked_copy,
     copy_environment,
@@ -30,6 +32,7 @@ from sos.catalog.environment import (
     meaning_of,
     open_writer,
     read_pointer,
+    reading_processes,
     remove_generations,
     sync_path,
     used_bytes,
@@ -49,6 +52,7 @@ from sos.errors import (
     Corruption,
     FatalStop,
     Unavailable,
+    is_shortage,
 )
 from sos.failpoints import hit
 from sos.levels import check_level, check_version
@@ -59,6 +63,8 @@ SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s f
 _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
+
+_T = TypeVar("_T")
 
 
 class Space(NamedTuple):
@@ -77,6 +83,8 @@ class CatalogStore:
         self._generation = generation
         self._is_failed = False
         self._batch: Batch | None = None  # the open transaction
+        self._held: list[Entry] = []  # its entries, to apply again if the map proves too small
+        self._resizer = MapResizer()
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
         self._growth = GrowthRoom(self._environment, self.file)
@@ -114,7 +122,7 @@ class CatalogStore:
                 transaction.commit()
                 environment.sync(True)
         except LmdbError as error:
-            raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
+            raise _write_failed(error) from error
         sync_path(generation / DATA_FILE)
         sync_path(generation)
         write_pointer(path, _FIRST_GENERATION)
@@ -162,15 +170,38 @@ class CatalogStore:
         with self._ending_on_failure():
             if self._batch is None:
                 hit("apply.before_txn")
-                self._batch = Batch(
-                    begin(self._environment, write=True),
-                    replace(self._state),
-                    dedupe_entries=self._dedupe_entries,
-                )
-            results = [self._batch.apply(entry) for entry in entries]
+                self._resizer.grow_ahead(self._environment)
+            results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
+            self._held += entries
         if not hold:
             self.commit()
         return results
+
+    def _open_batch(self) -> Batch:
+        """The open transaction. A new one first repeats the entries that an aborted one held."""
+        if self._batch is None:
+            self._batch = Batch(
+                begin(self._environment, write=True),
+                replace(self._state),
+                dedupe_entries=self._dedupe_entries,
+            )
+            for entry in self._held:
+                self._batch.apply(entry)
+        return self._batch
+
+    def _growing_map(self, write: Callable[[], _T]) -> _T:
+        """Run ``write``. If the map is full, abort the transaction, enlarge the map and run it again.
+
+        An aborted transaction leaves nothing behind, and applying entries is deterministic, so the
+        results that ``apply`` has already returned stay true.
+        """
+        while True:
+            try:
+                return write()
+            except MapFullError:
+                self._abort()
+                if not self._resizer.grow(self._environment, waits=True):
+                    raise
 
     def keep_room(self, ahead_bytes: int) -> bool:
         """Have ``ahead_bytes`` on disk for what ``apply`` adds next to what it holds, so that no commit meets a full disk.
@@ -187,14 +218,20 @@ class CatalogStore:
 
     def commit(self) -> None:
         """Make visible what ``apply`` holds. Raises: FatalStop, as ``apply`` does."""
-        batch = self._batch
-        if batch is None:
+        if self._batch is None:
             return
-        with self._ending_on_failure():
+
+        def commit_batch() -> Batch:
+            batch = self._open_batch()
             batch.finish()
             hit("apply.in_txn")
             batch.commit()
             self._batch = None
+            return batch
+
+        with self._ending_on_failure():
+            batch = self._growing_map(commit_batch)
+        self._held.clear()
         # The commit that just returned made the one before it durable (``metasync=False``).
         self._durable_index = self._state.index
         self._state = batch.state
@@ -206,14 +243,18 @@ class CatalogStore:
         Raises: FatalStop, as ``apply`` does; also if ``original`` is not that value (``restoring.is_original``).
         """
         self.commit()
-        with self._ending_on_failure():
+
+        def write_row() -> bool:
             transaction = begin(self._environment, write=True)
             try:
                 is_restored = restore(transaction, row_key, original)
                 transaction.commit()
             finally:
                 transaction.abort()  # does nothing after a commit
-        return is_restored
+            return is_restored
+
+        with self._ending_on_failure():
+            return self._growing_map(write_row)
 
     @contextmanager
     def _ending_on_failure(self) -> Iterator[None]:
@@ -223,12 +264,10 @@ class CatalogStore:
         self._is_failed = True
         try:
             yield
-        except LmdbMemoryError as error:
-            raise FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT) from error
         except (LmdbError, OSError) as error:
-            is_damage = isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption)
-            code = EXIT_DAMAGE if is_damage else EXIT_DISK
-            raise FatalStop(f"catalog: {error}", exit_code=code) from error
+            if isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption):
+                raise FatalStop(f"catalog: {error}", exit_code=EXIT_DAMAGE) from error
+            raise _write_failed(error) from error
         except Corruption as error:
             raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
         except (AssertionError, PackingError) as error:
@@ -270,7 +309,8 @@ class CatalogStore:
 
     def view(self) -> View:
         """The catalog as it is now; also in other threads. Raises: Corruption, Unavailable."""
-        return open_view(self._environment, self._generation)
+        with self._resizer.pinned():
+            return open_view(self._environment, self._generation)
 
     def members(self) -> MemberList:
         """The member list in force, and the index of the entry that set it."""
@@ -288,8 +328,7 @@ class CatalogStore:
 
     def reading_processes(self) -> set[int]:
         """Process ids of those that hold a view now."""
-        rows = (line.split() for line in self._environment.readers().splitlines()[1:])
-        return {int(pid) for pid, _, transaction in rows if transaction != "-"}
+        return reading_processes(self._environment)
 
     def sync(self) -> None:
         """Make everything that was committed durable. Raises: FatalStop."""
@@ -327,7 +366,8 @@ class CatalogStore:
         Raises: FileExistsError, LmdbError, OSError.
         """
         path = Path(file)
-        copy_environment(self._environment, path)
+        with self._resizer.pinned():
+            copy_environment(self._environment, path)
         return check_snapshot(path)
 
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> CopyPoint:
@@ -355,7 +395,7 @@ class CatalogStore:
             self._environment = open_writer(path)
         except (LmdbError, OSError) as error:
             self._is_failed = True
-            raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
+            raise _write_failed(error) from error
         self._generation = generation
         self._growth = GrowthRoom(self._environment, self.file)
         with self.view() as view:
@@ -372,6 +412,12 @@ class CatalogStore:
         """Free the disk space of replaced generations; for later than the gateways' change to the new one."""
         current = self._generation  # this runs in a thread, perhaps beside the next install
         remove_generations(self._directory, lambda other: other < current)
+
+
+def _write_failed(error: LmdbError | OSError) -> FatalStop:
+    """The stop after a failed write. A lack of memory or address space is no fault of the disk."""
+    is_short = isinstance(error, LmdbMemoryError | MapFullError) or is_shortage(error)
+    return FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT if is_short else EXIT_DISK)
 
 
 def check_snapshot(file: str | Path) -> CopyPoint:

@@ -381,7 +381,7 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
     """Scenario 45: the catalog cannot be mapped, or the kernel kills the child that reads it first."""
     with Cluster(tmp_path, count=1) as alone:
         node = _stopped_with_an_object(alone)
-        node.prefix = ("prlimit", f"--as={16 << 30}")
+        node.prefix = ("prlimit", f"--as={256 << 20}")
         if shortage == "killed":
             only = ("-P", f"{node.data}/catalog/1/data.mdb", "-o", os.devnull)
             node.prefix = ("strace", "-D", "-f", *only, "-e", "inject=mmap:signal=SIGKILL")
@@ -391,6 +391,7 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
         assert node.process is not None
         assert node.process.wait(timeout=30) == EXIT_SHORT
         assert "Traceback" not in node.log_path.read_text()
+        assert "address space" in node.log_path.read_text()
         node.process, node.prefix = None, ()
         alone.start()
         check_all(alone, {"kept": LARGE})

@@ -33,7 +33,6 @@ from sos.core.stopped import StoppedReaders
 from sos.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
-    EXIT_DISK,
     EXIT_SHORT,
     Corruption,
     FatalStop,
@@ -257,23 +256,6 @@ def test_an_entry_out_of_order_stops_the_process(path: Path) -> None:
 def reopened(store: CatalogStore, path: Path) -> CatalogStore:
     store.close()
     return CatalogStore.open(path)
-
-
-def test_a_full_map_stops_the_process(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An error of the database, whichever, is the disk's exit code and no acknowledgement (P19)."""
-    monkeypatch.setattr("sos.catalog.environment.MAP_BYTES", 256 * 1024)
-    log = Log()
-    store = CatalogStore.create(path, formation())
-    run(store, log, create_bucket())
-
-    entries = [
-        log.entry(put(f"key-{number}", inline_body(number, b"x" * 16_000))) for number in range(100)
-    ]
-
-    with pytest.raises(FatalStop) as caught:
-        store.apply(entries)
-
-    assert caught.value.exit_code == EXIT_DISK
 
 
 def test_entries_of_no_operations_move_the_index_alone(path: Path) -> None:
