@@ -43,6 +43,16 @@ def decode_text(data: bytes) -> str:
     return text.lstrip(BYTE_ORDER_MARK)
 
 
+def trim(text: str) -> str:
+    """Remove the white space, line ends and byte order mark that surround a typed value."""
+    return text.strip().lstrip(BYTE_ORDER_MARK).lstrip()
+
+
+def split_list(text: str) -> list[str]:
+    """The items of a list that commas, blanks or line ends separate."""
+    return trim(text).replace(",", " ").split()
+
+
 def _encoding_of(data: bytes) -> str:
     for mark, encoding in _MARKS:
         if data.startswith(mark):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sos.blob.connection import Connection
-from sos.blob.peer_errors import PeerRefused
+from sos.blob.peer_errors import PeerRefused, PeerUnreachable
 from sos.blob.wire import (
     NONCE_BYTES,
     PROOF_BYTES,
@@ -21,6 +21,7 @@ from sos.blob.wire import (
 )
 from sos.catalog.model import NodeId
 from sos.clock import IdSource
+from sos.cluster_key import KeyRing
 
 Admit = Callable[[NodeId], str | None]
 _REASON_CHARS_MAX = 300
@@ -33,6 +34,10 @@ class PeerIdentity:
     cluster_id: bytes
     node: NodeId
     cluster_key: bytes = field(repr=False)
+    keys: KeyRing = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "keys", KeyRing(self.cluster_key))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,8 +64,12 @@ async def greet(
     challenge = await _expect(connection, Frame.CHALLENGE)
     if len(challenge) != NONCE_BYTES + PROOF_BYTES:
         raise WireError("malformed challenge")
-    proofs = Proofs(identity.cluster_key, hello, challenge[:NONCE_BYTES])
-    if not hmac.compare_digest(proofs.server(), challenge[NONCE_BYTES:]):
+    for key in identity.keys.spellings:
+        proofs = Proofs(key, hello, challenge[:NONCE_BYTES])
+        if hmac.compare_digest(proofs.server(), challenge[NONCE_BYTES:]):
+            identity.keys.confirm(receiver, key)
+            break
+    else:
         raise PeerRefused(f"{receiver} has another cluster key")
     connection.write_frame(Frame.PROOF, proofs.client())
     await _expect(connection, Frame.READY)
@@ -81,11 +90,18 @@ async def receive(
     if hello.receiver != identity.node:
         raise _refuse(connection, f"this is {identity.node}, not {hello.receiver}")
     nonce = ids.random_bytes(NONCE_BYTES)
-    proofs = Proofs(identity.cluster_key, payload, nonce)
+    key = identity.keys.choose(hello.sender)
+    proofs = Proofs(key, payload, nonce)
     connection.write_frame(Frame.CHALLENGE, nonce + proofs.server())
-    proof = await _expect(connection, Frame.PROOF)
+    try:
+        proof = await _expect(connection, Frame.PROOF)
+    except PeerUnreachable:
+        # A caller that does not know this spelling of the key hangs up without saying why.
+        identity.keys.abandon(hello.sender, key)
+        raise
     if not hmac.compare_digest(proofs.client(), proof):
         raise _refuse(connection, "wrong cluster key")
+    identity.keys.confirm(hello.sender, key)
     # Only now: what a stranger says of itself decides nothing.
     reason = admit(hello.sender)
     if reason is not None:

@@ -67,5 +67,7 @@ async def who_answers(
             sock.close()
         finally:
             connection.close(Ended("it was only asked who it is", by_design=True))
+        if connection.has_untried_key:
+            return await who_answers([(family, address)], claim, new_connection)
         return question.node
     return None

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Protocol, cast
 
+from sos.cluster_key import KeyRing
 from sos.limits import MIB, PEER_UNACKED_BYTES_MAX
 from sos.raft.frames import CHANNEL_PING, PAYLOAD_BYTES_MAX, FrameError, FrameReader, FrameWriter
 from sos.raft.handshake import (
@@ -99,7 +100,7 @@ class Connection(asyncio.BufferedProtocol):
         self,
         switchboard: Switchboard,
         *,
-        key: bytes,
+        keys: KeyRing,
         nonce: bytes,
         wanted: str | None,
         loop: asyncio.AbstractEventLoop,
@@ -112,6 +113,7 @@ class Connection(asyncio.BufferedProtocol):
         self.ended: Ended | None = None
         self.remote = "?"
         self.was_opened = False
+        self.has_untried_key = False  # the peer rejected one spelling of the key: dial again
         self.skew_ms: int | None = None  # how far the peer's clock was ahead when it opened
         self.clock_base_ms = 0.0  # and the switchboard's wall clock less its monotonic one
         self.joint = False  # both are formed, in one cluster: the switchboard sets it when it opens
@@ -121,7 +123,11 @@ class Connection(asyncio.BufferedProtocol):
         self.excused_at = self.created_at
         self._loop = loop
         self._switchboard = switchboard
-        self._handshake = Handshake(dialing=wanted is not None, key=key, nonce=nonce)
+        self._keys = keys
+        own, *others = keys.spellings
+        self._handshake = Handshake(
+            dialing=wanted is not None, key=own, nonce=nonce, other_spellings=others
+        )
         self._transport: asyncio.Transport | None = None
         self._message = bytearray(MESSAGE_BYTES)
         self._expected = HELLO_BYTES
@@ -230,6 +236,8 @@ class Connection(asyncio.BufferedProtocol):
             self._on_hello(message)
             return
         opened = self._handshake.open(message)
+        if self.wanted is not None:
+            self._keys.confirm(self.remote, self._handshake.key)
         if isinstance(opened, Refusal):
             self.close(self._switchboard.take_refusal(opened))
         elif self.stage is Stage.CLAIM and isinstance(opened, Claim):
@@ -246,6 +254,7 @@ class Connection(asyncio.BufferedProtocol):
         if self.wanted is None:
             self._transport.write(self._handshake.hello())
         else:
+            self._handshake.key = self._keys.choose(self.remote)
             self._send_claim()
 
     def _send_claim(self) -> bool:
@@ -280,6 +289,9 @@ class Connection(asyncio.BufferedProtocol):
         if self._transport is not None and code is RefusalCode.OTHER_KEY and self.wanted is None:
             # Under another key this MAC is wrong too: that is how the dialer learns what is the matter.
             self.refuse(Refusal(code=code))
+        elif code is RefusalCode.OTHER_KEY and self._keys.reject(self.remote, self._handshake.key):
+            self.has_untried_key = True
+            self.close(Ended("trying another spelling of the cluster key", by_design=True))
         else:
             gently = code is RefusalCode.OTHER_VERSION  # our hello tells the other side
             if gently and self._transport is not None and self.wanted is None:

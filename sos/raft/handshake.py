@@ -22,7 +22,7 @@ from __future__ import annotations
 import hmac
 import re
 import struct
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field, replace
 from enum import Enum
 from typing import Final
@@ -218,9 +218,13 @@ class SessionKeys:
 class Handshake:
     """The bytes of one handshake. The caller moves them and decides; order as in the module's docstring."""
 
-    def __init__(self, *, dialing: bool, key: bytes, nonce: bytes) -> None:
+    def __init__(
+        self, *, dialing: bool, key: bytes, nonce: bytes, other_spellings: Sequence[bytes] = ()
+    ) -> None:
+        """An acceptor adopts the one of ``other_spellings`` that the dialer's claim proves."""
         assert len(nonce) == NONCE_BYTES
-        self._key = key
+        self.key = key  # a dialer may replace it until it sends its claim
+        self._other_spellings = other_spellings
         self._dialing = dialing
         self._own_hello = _HELLO.pack(_MAGIC, VERSION, VERSION_LOWEST, nonce)
         self.version = 0  # of the node protocol, once the other hello was taken
@@ -282,7 +286,11 @@ class Handshake:
         Raises: HandshakeFailed(OTHER_KEY) if the MAC is wrong; (NOT_A_NODE) if an authenticated body is nonsense.
         """
         body, mac = message[:_BODY_BYTES], message[_BODY_BYTES:]
-        if not hmac.compare_digest(mac, self._mac(body, by_dialer=not self._dialing)):
+        for key in (self.key, *(() if self._dialing else self._other_spellings)):
+            if hmac.compare_digest(mac, self._mac(key, body, by_dialer=not self._dialing)):
+                self.key, self._other_spellings = key, ()
+                break
+        else:
             raise HandshakeFailed(RefusalCode.OTHER_KEY)
         self._transcript += message
         try:
@@ -292,7 +300,7 @@ class Handshake:
 
     def session_keys(self) -> SessionKeys:
         """Keys bound to both claims. Call it when the acceptor's claim was sent (acceptor) or opened (dialer)."""
-        master = hmac.digest(self._key, b"sos node session" + self._transcript, "sha256")
+        master = hmac.digest(self.key, b"sos node session" + self._transcript, "sha256")
         from_dialer = hmac.digest(master, b"dialer", "sha256")
         from_acceptor = hmac.digest(master, b"acceptor", "sha256")
         if self._dialing:
@@ -300,14 +308,14 @@ class Handshake:
         return SessionKeys(send=from_acceptor, receive=from_dialer)
 
     def _seal(self, body: bytes) -> bytes:
-        message = body + self._mac(body, by_dialer=self._dialing)
+        message = body + self._mac(self.key, body, by_dialer=self._dialing)
         self._transcript += message
         return message
 
-    def _mac(self, body: bytes, *, by_dialer: bool) -> bytes:
+    def _mac(self, key: bytes, body: bytes, *, by_dialer: bool) -> bytes:
         # The role is in the MAC: a message reflected to its sender proves nothing.
         role = b"sos node dialer" if by_dialer else b"sos node acceptor"
-        return hmac.digest(self._key, role + self._transcript + body, "sha256")
+        return hmac.digest(key, role + self._transcript + body, "sha256")
 
 
 def _parse(body: bytes) -> Claim | Refusal | Acceptance:

@@ -34,6 +34,7 @@ from functools import partial
 from typing import Final
 
 from sos.clock import Clock, IdSource
+from sos.cluster_key import KeyRing
 from sos.crowds import giving_way, places
 from sos.limits import CLOCK_SKEW_S_MAX, PEER_CONFLICT_S_MAX, PEER_PING_S
 from sos.listening import Listener
@@ -103,7 +104,7 @@ class NodeTransport:
         # Nodes that serve without this node, and as what they refused it; its core empties this.
         self.outlived_by: dict[NodeId, RefusalCode] = {}
         self._second_since: dict[str, float] = {}  # by the name that refuses this node as that
-        self._key = key
+        self._keys = KeyRing(key)
         self._listener = Listener(
             listener, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_TURN
         )
@@ -523,7 +524,7 @@ class NodeTransport:
     def _connection_of(self, switchboard: Switchboard, wanted: str | None) -> Connection:
         return Connection(
             switchboard,
-            key=self._key,
+            keys=self._keys,
             nonce=self._ids.random_bytes(NONCE_BYTES - len(NONCE_END)) + NONCE_END,
             wanted=wanted,
             loop=asyncio.get_running_loop(),
