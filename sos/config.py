@@ -7,12 +7,18 @@ the composition roots see the whole ``Config``; parts receive their own slice.
 from __future__ import annotations
 
 import dataclasses
+import difflib
+import json
 import os
 import re
 import tomllib
-from collections.abc import Mapping, Sequence
+import unicodedata
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from sos.cluster_key import CLUSTER_KEY_CHARS_MIN
+from sos.cpu_count import usable_cpus
+from sos.data_path import check_data_path
 from sos.errors import StartRefused
 from sos.limits import EPHEMERAL_PORTS
 from sos.memory_sizes import gateways_for, memory_bytes
@@ -35,6 +41,8 @@ from sos.settings import (
     parse_seeds,
     to_plain,
 )
+from sos.text_input import decode_text, trim
+from sos.user_files import read_cluster_key, read_file, resolve_path
 
 __all__ = [
     "Address",
@@ -59,7 +67,6 @@ __all__ = [
 
 NODE_PORT_DEFAULT: Final = 9300
 REGION_DEFAULT: Final = "us-east-1"
-CLUSTER_KEY_CHARS_MIN: Final = 16
 ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@-]{3,128}\Z")
 SECRET_KEY_CHARS_MIN: Final = 8
 
@@ -74,9 +81,17 @@ class ConfigProblems(StartRefused):
 
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.env: setting for setting in SETTINGS}
-_SECRET_FLAGS: Final = frozenset(setting.flag for setting in SETTINGS if setting.is_secret)
+_BY_FLAG: Final = {setting.flag: setting for setting in SETTINGS if not setting.is_secret}
 # Of other parts of SOS (tests, failpoints), or what Kubernetes sets for a service called "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
+# Kubernetes sets these for every Service in the namespace, here for one named sos-s3:
+# SOS_S3_SERVICE_HOST, SOS_S3_SERVICE_PORT[_NAME], SOS_S3_PORT_9000_TCP[_ADDR], SOS_S3_PORT=tcp://...
+_SERVICE_VARIABLE: Final = re.compile(
+    r"\w+_(SERVICE_(HOST|PORT(_\w+)?)=|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?="
+    r"|PORT=(tcp|udp|sctp)://)"
+)
+# Word processors and web pages put these in place of quotation marks and spaces.
+_TYPOGRAPHIC: Final = re.compile("[\u2018\u2019\u201c\u201d\u201e\u00a0\u200b\ufeff]")
 
 
 class _Draft:
@@ -85,15 +100,25 @@ class _Draft:
     def __init__(self) -> None:
         self.values: dict[str, Any] = {setting.key: setting.default for setting in SETTINGS}
         self.problems: list[str] = []
+        self.warnings: list[str] = []
+        self.data_flags: Sequence[str] = ()  # every value of --data
         self.unreadable: set[str] = set()  # settings that were given, and are not their defaults
 
     def take(self, setting: Setting, text: str, source: str) -> None:
         try:
-            self.values[setting.key] = setting.parse(text)
+            if setting.is_path:
+                cleaned = self.path(text, source)
+            else:
+                cleaned = text if setting.keeps_blanks else trim(text)
+            self.values[setting.key] = setting.parse(cleaned)
         except ValueError as error:
             shown = "" if setting.is_secret else f" {text!r}"
             self.problems.append(f"{source}{shown}: {error}")
             self.unreadable.add(setting.key)
+
+    def path(self, text: str, source: str) -> str:
+        """Raises: ValueError."""
+        return resolve_path(text, lambda warning: self.warnings.append(f"{source}: {warning}"))
 
     def lacks(self, key: str) -> bool:
         """Nobody said anything for ``key``, which has no default."""
@@ -102,13 +127,15 @@ class _Draft:
 
 # --- loading --------------------------------------------------------------------------------------
 def load(
-    flags: Mapping[str, str],
+    flags: Mapping[str, str | Sequence[str]],
     *,
     file: str | None = None,
     environment: Mapping[str, str] | None = None,
     cores: int | None = None,
 ) -> Config:
     """The effective configuration; ``flags`` by flag name, only those that were given.
+
+    A flag that was repeated has a sequence of values.
 
     Raises: ConfigProblems with every problem found.
     """
@@ -118,40 +145,88 @@ def load(
         file = environment.get("SOS_CONFIG")
     if file:
         _read_file(file, draft)
-    for name in sorted(environment):
-        if name in _BY_ENV:
-            draft.take(_BY_ENV[name], environment[name], f"environment {name}")
-        elif name.startswith("SOS_") and name != "SOS_CONFIG" and not name.startswith(_FOREIGN_ENV):
-            draft.problems.append(f"environment {name}: no such setting")
-    for flag, text in flags.items():
-        setting = next(setting for setting in SETTINGS if setting.flag == flag)
-        assert flag not in _SECRET_FLAGS
-        draft.take(setting, text, f"--{flag}")
-    config = _assemble(draft, cores=cores or os.cpu_count() or 1)
+    _read_environment(environment, draft)
+    _read_flags(flags, draft)
+    config = _assemble(draft, cores=cores or usable_cpus())
     if draft.problems or config is None:
         raise ConfigProblems(draft.problems)
     return config
 
 
+def _read_environment(environment: Mapping[str, str], draft: _Draft) -> None:
+    for name, text in sorted(environment.items()):
+        if name in _BY_ENV:
+            draft.take(_BY_ENV[name], text, f"environment {name}")
+        elif name.startswith("SOS_"):
+            is_foreign = name.startswith(_FOREIGN_ENV) or _SERVICE_VARIABLE.match(f"{name}={text}")
+            if name != "SOS_CONFIG" and not is_foreign:
+                draft.problems.append(f"environment {name}: {_no_such_setting(name, _BY_ENV)}")
+        elif trim(name) in _BY_ENV:
+            draft.warnings.append(
+                f"environment {name!a} is ignored: a byte order mark or blank precedes its name"
+            )
+
+
+def _read_flags(flags: Mapping[str, str | Sequence[str]], draft: _Draft) -> None:
+    """The last value of a repeated flag wins, except that trusted proxies add up."""
+    for flag, given in flags.items():
+        texts = [given] if isinstance(given, str) else given
+        if flag == "data":
+            draft.data_flags = texts
+        elif flag == "trusted-proxies":
+            texts = [",".join(texts)]
+        elif flag in ("seeds", "join") and len(set(texts)) > 1:
+            draft.warnings.append(
+                f"--{flag} is given {len(texts)} times and only the last counts; "
+                "give one list with commas"
+            )
+        draft.take(_BY_FLAG[flag], texts[-1], f"--{flag}")
+
+
+def _no_such_setting(name: str, known: Iterable[str]) -> str:
+    by_lower = {one.lower(): one for one in known}
+    close = difflib.get_close_matches(name.lower(), by_lower, n=1, cutoff=0.85)
+    return "no such setting" + (f"; did you mean {by_lower[close[0]]}?" if close else "")
+
+
 def _read_file(path: str, draft: _Draft) -> None:
     """Raises: ConfigProblems when nothing of it can be read: what else is missing may stand in it."""
     try:
-        with open(path, encoding="utf-8") as stream:
-            document = tomllib.loads(stream.read())
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else error
-        raise ConfigProblems([f"config file {path}: cannot be read: {reason}"]) from error
-    problems = draft.problems
+        if not (path := draft.path(path, "config file")):
+            return
+        document = _parse_toml(decode_text(read_file(path)))
+    except ValueError as error:
+        raise ConfigProblems([f"config file {path}: cannot be read: {error}"]) from error
+    source = f"config file {path}"
     for section, rows in document.items():
         if not isinstance(rows, dict):
-            problems.append(f"config file {path}: {section}: no such setting")
+            draft.problems.append(
+                f"{source}: {section}: no such setting; settings follow a heading such as [node]"
+            )
             continue
         for name, value in rows.items():
             key = f"{section}.{name}"
             if key not in _BY_KEY:
-                problems.append(f"config file {path}: {key}: no such setting")
+                draft.problems.append(f"{source}: {key}: {_no_such_setting(key, _BY_KEY)}")
             else:
-                draft.take(_BY_KEY[key], _text(value), f"config file {path}: {key}")
+                draft.take(_BY_KEY[key], _text(value), f"{source}: {key}")
+
+
+def _parse_toml(text: str) -> dict[str, Any]:
+    """Raises: ValueError with the position, and the character there if it is hard to see."""
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise ValueError("values are nested too deeply") from None
+    except tomllib.TOMLDecodeError as error:
+        position = re.search(r"at line (\d+)", str(error))
+        line = text.split("\n")[int(position[1]) - 1] if position else ""
+        if found := _TYPOGRAPHIC.search(line):
+            name = unicodedata.name(found[0]).lower()
+            raise ValueError(f"{error}: the line has a {name}; retype it in ASCII") from error
+        if str(error).startswith(("Invalid value", "Expected newline")):
+            raise ValueError(f"{error}: text and sizes need quotation marks") from error
+        raise
 
 
 def _text(value: object) -> str:
@@ -169,11 +244,13 @@ def _assemble(draft: _Draft, *, cores: int) -> Config | None:
     """Check what depends on more than one setting and build the value."""
     values, problems = draft.values, draft.problems
     node = _assemble_node(draft, cores=cores)
-    secrets = _assemble_secrets(values, problems, is_alone=not node or _is_alone(node))
+    secrets = _assemble_secrets(draft, is_alone=not node or _is_alone(node))
     if bool(values["s3.tls_cert"]) != bool(values["s3.tls_key"]):
         problems.append("--s3-tls-cert and --s3-tls-key: give both or none")
     elif values["s3.tls_cert"]:
         _check_certificate(values["s3.tls_cert"], values["s3.tls_key"], problems)
+    _check_data(draft)
+    _check_compat(draft)
     if not values["test.enabled"]:
         problems.extend(
             f"{setting.key}: for tests only, needs SOS_TEST_MODE=1"
@@ -193,7 +270,27 @@ def _assemble(draft: _Draft, *, cores: int) -> Config | None:
         log=LogConfig(level=values["log.level"]),
         membership=MembershipConfig(admit=values["membership.admit"]),
         test=TestConfig(**{name: values[f"test.{name}"] for name in test_fields}),
+        warnings=tuple(draft.warnings),
     )
+
+
+def _check_data(draft: _Draft) -> None:
+    if path := draft.values["node.data"]:
+        problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags)
+        draft.problems += problems
+        draft.warnings += warnings
+
+
+def _check_compat(draft: _Draft) -> None:
+    """A file that `sos config check` wrote sets both explicitly, which is easy to overlook."""
+    if draft.values["s3.compat"] != "minio":
+        return
+    for key, implied in (("s3.superset", True), ("s3.new_bucket_acl", "open")):
+        if draft.values[key] not in (None, implied):
+            draft.warnings.append(
+                f"{key} = {_toml(draft.values[key])} overrides --s3-compat minio; "
+                "remove that setting to follow MinIO"
+            )
 
 
 def _assemble_s3(values: Mapping[str, Any]) -> S3Config:
@@ -345,9 +442,8 @@ def _check_ports(node: NodeConfig, s3: Address, admin: Address, problems: list[s
         used[address] = flag
 
 
-def _assemble_secrets(
-    values: dict[str, Any], problems: list[str], *, is_alone: bool
-) -> Secrets | None:
+def _assemble_secrets(draft: _Draft, *, is_alone: bool) -> Secrets | None:
+    values, problems = draft.values, draft.problems
     before = len(problems)
     access, secret = values["secrets.root_access_key"], values["secrets.root_secret_key"]
     if bool(access) != bool(secret):
@@ -360,11 +456,21 @@ def _assemble_secrets(
         problems.append(
             f"SOS_ROOT_SECRET_KEY: at least {SECRET_KEY_CHARS_MIN} printable characters"
         )
+    if secret != secret.strip():
+        draft.warnings.append(
+            "SOS_ROOT_SECRET_KEY starts or ends with a space, which is part of the secret: "
+            "clients must sign with it"
+        )
     key, path = values["secrets.cluster_key"], values["secrets.cluster_key_file"]
     if key and path:
         problems.append("SOS_CLUSTER_KEY and --cluster-key-file: give one of them")
     elif path:
-        key = _read_cluster_key(path, problems)
+        try:
+            key = read_cluster_key(path)
+        except ValueError as error:
+            problems.append(f"--cluster-key-file {path}: {error}")
+    elif key.encode(errors="replace").decode() != key:
+        problems.append("SOS_CLUSTER_KEY is not UTF-8 text (try: openssl rand -hex 32)")
     if key and len(key) < CLUSTER_KEY_CHARS_MIN:
         problems.append(f"the cluster key has at least {CLUSTER_KEY_CHARS_MIN} characters")
     if not key and not path and not is_alone:
@@ -375,19 +481,6 @@ def _assemble_secrets(
     if len(problems) > before:
         return None
     return Secrets(root_access_key=access, root_secret_key=secret, cluster_key=key)
-
-
-def _read_cluster_key(path: str, problems: list[str]) -> str:
-    try:
-        with open(path, encoding="utf-8") as stream:
-            key = stream.read(4096).strip()
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "not text"
-        problems.append(f"--cluster-key-file {path}: cannot be read: {reason}")
-        return ""
-    if not key:
-        problems.append(f"--cluster-key-file {path}: the file is empty")
-    return key
 
 
 # --- showing ---------------------------------------------------------------------
@@ -405,7 +498,8 @@ def describe(config: Config) -> str:
         f"# {f.name}: {'set' if getattr(config.secrets, f.name) else 'not set'}"
         for f in dataclasses.fields(config.secrets)
     ]
-    return "\n\n".join(f"[{section}]\n" + "\n".join(rows) for section, rows in shown.items())
+    sections = (f"[{section}]\n" + "\n".join(rows) for section, rows in shown.items())
+    return "".join(f"# warning: {text}\n" for text in config.warnings) + "\n\n".join(sections)
 
 
 def _toml(value: object) -> str:
@@ -415,7 +509,7 @@ def _toml(value: object) -> str:
         return str(value)
     if isinstance(value, tuple):
         return '"' + ",".join(map(_item, value)) + '"'
-    return '"' + str(value).replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return json.dumps(str(value), ensure_ascii=False)  # TOML has the same escapes
 
 
 def _item(value: object) -> str:

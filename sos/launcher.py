@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, Protocol
 
+from sos.binding import reachable_wildcard, resolve, wait_for_own_name
 from sos.child import child_command
 from sos.config import Address, Config
 from sos.disk import start_refusal
@@ -25,6 +26,7 @@ from sos.inherit import prepare
 from sos.limits import LISTEN_BACKLOG
 from sos.raft.identity import PARTS
 from sos.siblings import new_memory
+from sos.telemetry import log
 
 _LAST_SELF_S: Final = 5.0
 _BIND_AGAIN_S: Final = 0.05
@@ -80,14 +82,20 @@ class SystemLauncher:
         if self._sockets:
             return
         config = self._config
+        node = config.node
+        for warning in config.warnings:
+            log.warning("config.warning", text=warning)
+        for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
+            if address.host in (node.listen.host, node.address.host):
+                wait_for_own_name(address)
         # A killed node's gateway ends with its last disk call, which may take a moment; a supervisor starts it again at once.
         patience_s = _LAST_SELF_S if os.path.exists(config.node.data) else 0.0
         try:
             for role, address, purpose in (
                 ("s3", config.s3.listen, "S3"),
                 ("admin", config.admin.listen, "administration"),
-                ("node", config.node.listen, "other nodes"),
-                ("blob", config.node.blob_listen, "blobs"),
+                ("node", reachable_wildcard(node.listen, node.address), "other nodes"),
+                ("blob", reachable_wildcard(node.blob_listen, node.address), "blobs"),
             ):
                 self._sockets[role] = open_listener(
                     address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
@@ -155,26 +163,28 @@ def open_listener(
     Without SO_REUSEPORT: two programs that share a port get along silently, each seeing half the clients.
     """
     try:
-        resolved = socket.getaddrinfo(
-            address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM
-        )
+        resolved = resolve(address)
     except socket.gaierror as error:
         raise StartRefused(
             f"{flag} {address}: the host is not known here: {error.strerror}"
         ) from error
-    resolved.sort(key=lambda found: found[0] != socket.AF_INET)  # what most clients try
-    listener = socket.socket(resolved[0][0], socket.SOCK_STREAM)
+    family, local = resolved[0]
     try:
-        # Past connections in TIME_WAIT.
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        _bind(listener, resolved[0][4], patience_s)
-        listener.listen(LISTEN_BACKLOG)
+        with ExitStack() as on_failure:
+            listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            # Past connections in TIME_WAIT.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            _bind(listener, local, patience_s)
+            listener.listen(LISTEN_BACKLOG)
+            on_failure.pop_all()
     except OSError as error:
-        listener.close()
         raise StartRefused(
             f"cannot listen on {address} for {purpose}: {error.strerror}; "
             f"stop what uses it or choose another with {flag}"
         ) from error
+    if len(resolved) > 1:
+        unused = [other[0] for _, other in resolved[1:]]
+        log.info("listener.bound", flag=flag, host=address.host, ip=local[0], unused=unused)
     return listener
 
 
@@ -221,6 +231,11 @@ def prepare_directory(path: str) -> bool:
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartRefused(
             f"--data {path}: its file system is read-only: Linux mounts it so after an error of its disk (see `dmesg`)"
+        )
+    if os.statvfs(path).f_blocks == 0:
+        raise StartRefused(
+            f"--data {path}: its file system reports no size (as ramfs does), so free space "
+            "cannot be watched; use another file system"
         )
     if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
         raise StartRefused(f"--data {path}: not writable by this user; change its owner or mode")

@@ -6,6 +6,7 @@ import ipaddress
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from fractions import Fraction
 from typing import Any, Final
 
 from sos.limits import SCRUB_BYTES_S
@@ -15,13 +16,21 @@ from sos.settings import (
     Override,
     Seed,
     TestConfig,
-    parse_address,
     parse_addresses,
+    parse_http_listener,
+    parse_listener,
     parse_seeds,
 )
+from sos.text_input import BYTE_ORDER_MARK, split_list
 
 _REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # part of every signature's scope
 _DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
+_SIZE: Final = re.compile(
+    r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
+    re.IGNORECASE,
+)
+_TRUE: Final = ("true", "yes", "on", "1")
+_FALSE: Final = ("false", "no", "off", "0")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +43,8 @@ class Setting:
     default: Any
     is_secret: bool = False
     is_test: bool = False
+    is_path: bool = False
+    keeps_blanks: bool = False  # ``parse`` gets the text untrimmed
 
     @property
     def env(self) -> str:
@@ -60,10 +71,13 @@ def _parse_join(text: str) -> tuple[Address, ...]:
     return parse_addresses(text)
 
 
-def _parse_admit(text: str) -> str:
-    if text not in ("auto", "manual"):
-        raise ValueError("expected auto or manual")
-    return text
+def _one_of(*choices: str) -> Callable[[str], str]:
+    def parse(text: str) -> str:
+        if text.lower() not in choices:
+            raise ValueError(f"expected {', '.join(choices[:-1])} or {choices[-1]}")
+        return text.lower()
+
+    return parse
 
 
 def _parse_region(text: str) -> str:
@@ -86,38 +100,57 @@ def _parse_gateways(text: str) -> int:
 
 
 def _parse_level(text: str) -> str:
-    if text not in ("debug", "info", "warning", "error"):
-        raise ValueError("expected debug, info, warning or error")
-    return text
+    return _one_of("debug", "info", "warning", "error")(
+        "warning" if text.lower() == "warn" else text
+    )
 
 
 def _parse_bool(text: str) -> bool:
-    if text.lower() not in ("0", "1", "true", "false"):
-        raise ValueError("expected 0 or 1")
-    return text.lower() in ("1", "true")
-
-
-def _parse_new_bucket_acl(text: str) -> str:
-    if text not in ("enforced", "open"):
-        raise ValueError("expected enforced or open")
-    return text
-
-
-def _parse_compat(text: str) -> str:
-    if text not in ("aws", "minio"):
-        raise ValueError("expected aws or minio")
-    return text
+    if text.lower() not in _TRUE + _FALSE:
+        raise ValueError("expected true or false (also yes or no, on or off, 1 or 0)")
+    return text.lower() in _TRUE
 
 
 def _parse_networks(text: str) -> tuple[str, ...]:
-    items = filter(None, (part.strip() for part in text.split(",")))
-    return tuple(str(ipaddress.ip_network(item)) for item in items)
+    return tuple(_parse_network(item) for item in split_list(text))
+
+
+def _parse_network(text: str) -> str:
+    try:
+        interface = ipaddress.ip_interface(text)
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IP address or a network such as 10.0.0.0/8") from None
+    if int(interface.ip) != int(interface.network.network_address):
+        raise ValueError(
+            f"{text!r} is ambiguous: write {interface.ip} for one proxy, "
+            f"or {interface.network} for its whole network"
+        )
+    return str(interface.network)
 
 
 def _parse_size(text: str) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) == 0:
-        raise ValueError("expected a number of bytes")
-    return int(text)
+    if not (match := _SIZE.fullmatch(text)):
+        raise ValueError("expected a number of bytes, or a size such as 512MB or 1GiB")
+    number, prefix = match["number"], (match["prefix"] or "").upper()
+    if prefix and not match["binary"] and not match["byte"]:
+        # Docker and systemd read 1G as 2**30, Kubernetes as 10**9.
+        raise ValueError(f"the unit is ambiguous: write {number}{prefix}iB or {number}{prefix}B")
+    if "." in number.removesuffix(".0") and not prefix:  # TOML reads 1e9 as 1000000000.0
+        raise ValueError("expected a whole number of bytes, without separators")
+    power = "KMGT".index(prefix) + 1 if prefix else 0
+    size = int(Fraction(number) * (1024 if match["binary"] else 1000) ** power)
+    if size == 0:
+        raise ValueError("expected a number of bytes above zero")
+    return size
+
+
+def _parse_rate(text: str) -> int:
+    return _parse_size(text.removesuffix("/s"))
+
+
+def parse_root_secret(text: str) -> str:
+    """Spaces stay: a cluster may have been formed with a secret that starts or ends with one."""
+    return text.strip("\t\r\n" + BYTE_ORDER_MARK)
 
 
 def _parse_seconds(text: str) -> float:
@@ -139,32 +172,39 @@ def _setting(
 
 _TEST_DEFAULTS: Final = TestConfig()
 SETTINGS: Final = (
-    _setting("node.data", "data", str, ""),
+    _setting("node.data", "data", str, "", is_path=True),
     _setting("node.name", "name", _parse_name, ""),
     _setting("node.seeds", "seeds", _parse_seed_list, ()),
     _setting("node.join", "join", _parse_join, ()),
-    _setting("node.listen", "listen", parse_address, None),
-    _setting("node.blob_listen", "blob-listen", parse_address, None),
+    _setting("node.listen", "listen", parse_listener, None),
+    _setting("node.blob_listen", "blob-listen", parse_listener, None),
     _setting("node.gateways", "gateways", _parse_gateways, None),
     _setting("node.memory_bytes", "memory-bytes", _parse_size, None),
-    _setting("node.scrub_bytes_s", "scrub-bytes-s", _parse_size, SCRUB_BYTES_S),
-    _setting("s3.listen", "s3", parse_address, Address(host="127.0.0.1", port=9000)),
+    _setting("node.scrub_bytes_s", "scrub-bytes-s", _parse_rate, SCRUB_BYTES_S),
+    _setting("s3.listen", "s3", parse_http_listener, Address(host="127.0.0.1", port=9000)),
     _setting("s3.region", "region", _parse_region, None),
     _setting("s3.any_region", "s3-any-region", _parse_bool, None),
     _setting("s3.domain", "s3-domain", _parse_domain, ""),
     _setting("s3.superset", "s3-superset", _parse_bool, None),
-    _setting("s3.new_bucket_acl", "s3-new-bucket-acl", _parse_new_bucket_acl, None),
-    _setting("s3.compat", "s3-compat", _parse_compat, "aws"),
+    _setting("s3.new_bucket_acl", "s3-new-bucket-acl", _one_of("enforced", "open"), None),
+    _setting("s3.compat", "s3-compat", _one_of("aws", "minio"), "aws"),
     _setting("s3.sigv2", "s3-sigv2", _parse_bool, True),
     _setting("s3.trusted_proxies", "trusted-proxies", _parse_networks, ()),
-    _setting("s3.tls_cert", "s3-tls-cert", str, ""),
-    _setting("s3.tls_key", "s3-tls-key", str, ""),
-    _setting("admin.listen", "admin", parse_address, Address(host="127.0.0.1", port=9400)),
+    _setting("s3.tls_cert", "s3-tls-cert", str, "", is_path=True),
+    _setting("s3.tls_key", "s3-tls-key", str, "", is_path=True),
+    _setting("admin.listen", "admin", parse_http_listener, Address(host="127.0.0.1", port=9400)),
     _setting("secrets.root_access_key", "root-access-key", str, "", is_secret=True),
-    _setting("secrets.root_secret_key", "root-secret-key", str, "", is_secret=True),
-    _setting("secrets.cluster_key", "cluster-key", str, "", is_secret=True),
-    _setting("secrets.cluster_key_file", "cluster-key-file", str, ""),
-    _setting("membership.admit", "membership-admit", _parse_admit, "auto"),
+    _setting(
+        "secrets.root_secret_key",
+        "root-secret-key",
+        parse_root_secret,
+        "",
+        is_secret=True,
+        keeps_blanks=True,
+    ),
+    _setting("secrets.cluster_key", "cluster-key", str, "", is_secret=True, keeps_blanks=True),
+    _setting("secrets.cluster_key_file", "cluster-key-file", str, "", is_path=True),
+    _setting("membership.admit", "membership-admit", _one_of("auto", "manual"), "auto"),
     _setting("log.level", "log-level", _parse_level, "info"),
     _setting("test.enabled", "test-mode", _parse_bool, False),
     _setting("test.dial", "dial", _parse_overrides, (), is_test=True),

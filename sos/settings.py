@@ -6,6 +6,7 @@ Only ``config.py`` makes a ``Config``; composition roots see the whole, parts re
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import field
@@ -21,11 +22,13 @@ from sos.limits import (
     SCRUB_BYTES_S,
     UNLINK_DELAY_S,
 )
+from sos.text_input import split_list, trim
 from sos.values import value
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - told apart, not bound
 _LABEL_CHARS_MAX: Final = 63  # RFC 1035 2.3.4; Python refuses to look up any other name
+_SUMMARY_CHARS_MAX: Final = 200
 _LOOPBACK_PATTERN: Final = re.compile(r"(127(\.\d+){3}|localhost|\[::1\]):", re.IGNORECASE)
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9._:%-]+\Z")  # a name, IPv4, or IPv6 with its zone
 
@@ -108,7 +111,19 @@ def common_settings(s3: S3Config) -> dict[str, str]:
         DOMAIN_FLAG: s3.domain,
         "--s3-superset": "true" if s3.superset else "false",
         "--s3-new-bucket-acl": s3.new_bucket_acl,
+        "--s3-any-region": "true" if s3.any_region else "false",
+        "--s3-compat": s3.compat,
+        "--s3-sigv2": "true" if s3.sigv2 else "false",
+        "--trusted-proxies": _summary(s3.trusted_proxies),
     }
+
+
+def _summary(networks: tuple[str, ...]) -> str:
+    """The same text for the same set. Peers drop long values, so a long list becomes a digest."""
+    text = ",".join(sorted(set(networks)))
+    if len(text) <= _SUMMARY_CHARS_MAX:
+        return text
+    return f"{len(set(networks))} networks ({hashlib.sha256(text.encode()).hexdigest()[:12]})"
 
 
 @value()
@@ -180,12 +195,13 @@ class Config:
     log: LogConfig
     test: TestConfig
     membership: MembershipConfig = MembershipConfig()
+    warnings: tuple[str, ...] = ()  # logged once, at the start
 
 
 # --- text ---
 def parse_address(text: str) -> Address:
     """Raises: ValueError that says what is wrong."""
-    host, colon, port = text.rpartition(":")
+    host, colon, port = trim(text).rpartition(":")
     in_brackets = host.startswith("[") and host.endswith("]")
     host = host[1:-1] if in_brackets else host
     if (
@@ -204,10 +220,29 @@ def parse_address(text: str) -> Address:
     return Address(host=host, port=int(port))
 
 
+def parse_listener(text: str) -> Address:
+    """An address to bind: ``:PORT`` means every IPv4 address. Raises: ValueError."""
+    text = trim(text)
+    return parse_address(ANY_HOSTS[0] + text if re.fullmatch(r":\d+", text) else text)
+
+
+def parse_http_listener(text: str) -> Address:
+    """As ``parse_listener``, and also ``http://HOST:PORT/``. Raises: ValueError."""
+    scheme, separator, rest = trim(text).partition("://")
+    if not separator:
+        return parse_listener(text)
+    if scheme.lower() != "http":
+        raise ValueError(
+            "expected HOST:PORT or http://HOST:PORT; only the S3 port has HTTPS, "
+            "which --s3-tls-cert turns on"
+        )
+    return parse_listener(rest.removesuffix("/"))
+
+
 def parse_seeds(text: str) -> tuple[Seed, ...]:
     """Raises: ValueError that says what is wrong."""
     seeds = []
-    for item in filter(None, (part.strip() for part in text.split(","))):
+    for item in split_list("=".join(part.strip() for part in text.split("="))):
         name, equals, address = item.partition("=")
         if not equals or not NAME_PATTERN.match(name):
             raise ValueError(f"{item!r} is not NAME=HOST:PORT (names: a-z, 0-9 and -, at most 32)")
@@ -221,7 +256,7 @@ def parse_seeds(text: str) -> tuple[Seed, ...]:
 def parse_addresses(text: str) -> tuple[Address, ...]:
     """Raises: ValueError that says what is wrong."""
     addresses = []
-    for item in filter(None, (part.strip() for part in text.split(","))):
+    for item in split_list(text):
         try:
             addresses.append(parse_address(item))
         except ValueError as error:

@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Final
 
 from sos.cipher import validity
 from sos.clock import Clock
 from sos.errors import StartRefused
+from sos.memory_file import new_memory_file
 from sos.telemetry import log
+from sos.user_files import clean_pem, read_file
 
 _LOOK_S: Final = 2.0  # how often the files are looked at: two calls of stat
 _RENEW_WITHIN: Final = timedelta(days=14)
@@ -26,13 +30,28 @@ def tls_context(certificate_path: str, key_path: str) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
     try:
-        context.load_cert_chain(certificate_path, key_path, password=_no_password)
+        with _pem_path(certificate_path) as certificate, _pem_path(key_path) as key:
+            context.load_cert_chain(certificate, key, password=_no_password)
     except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
         raise StartRefused(
             f"cannot use the certificate --s3-tls-cert {certificate_path} with "
             f"--s3-tls-key {key_path}: {_reason(error)}"
         ) from error
     return context
+
+
+@contextmanager
+def _pem_path(path: str) -> Iterator[str]:
+    """A path at which OpenSSL finds the cleaned file. The copy of a key stays in memory."""
+    content = read_file(path)
+    cleaned = clean_pem(content)
+    if cleaned == content or sys.platform != "linux":
+        yield path
+        return
+    with open(new_memory_file("sos-pem"), "wb") as copy:
+        copy.write(cleaned)
+        copy.flush()
+        yield f"/proc/self/fd/{copy.fileno()}"
 
 
 class Certificate:
@@ -124,8 +143,8 @@ class CertificateWarnings:
             return
         try:
             tls_context(*self._paths)
-            self._validity = validity(Path(self._paths[0]).read_bytes())
-        except (StartRefused, OSError) as error:
+            self._validity = validity(clean_pem(read_file(self._paths[0])))
+        except (StartRefused, ValueError) as error:
             self._trouble = str(error)
         else:
             self._stamp, self._trouble = stamp, None

@@ -21,10 +21,12 @@ import click
 from rich.console import Console
 
 from sos.admin.client import ask
+from sos.cli.options import DIRECTORY
 from sos.cli.paste import show_endpoints
 from sos.cli.progress import Progress
 from sos.clock import SystemClock
 from sos.config import Address, Config, load
+from sos.data_path import check_data_path
 from sos.errors import EXIT_FULL, StartRefused
 from sos.launcher import SystemLauncher, prepare_directory
 from sos.supervisor import Node, NodePhase, RoomWaits, Supervision
@@ -164,7 +166,9 @@ class _Watched:
     type=click.IntRange(1, 9),
     help="how many nodes, 1 to 9 (default 3)",
 )
-@click.option("--data", metavar="DIR", help="keep the data there (default: temporary)")
+@click.option(
+    "--data", metavar="DIR", type=DIRECTORY, help="keep the data there (default: temporary)"
+)
 @click.option(
     "--s3-port",
     metavar="PORT",
@@ -232,9 +236,12 @@ def _run(
 
 def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Node]:
     """The nodes with their ports and directories. Raises: StartRefused; then nothing new stays behind."""
-    is_new = prepare_directory(directory)
     memory = os.path.join(directory, _MEMORY)
     is_first = not os.path.exists(memory)
+    problems, _ = check_data_path(os.path.abspath(directory), ())
+    if is_first and problems:
+        raise StartRefused("; ".join(problems))
+    is_new = prepare_directory(directory)
     configs: list[Config] = []
     nodes: list[Node] = []
     try:

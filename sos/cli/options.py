@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NoReturn, TypeVar
 
 import click
 
-from sos.config import Address, parse_address
+from sos.settings import Address, parse_http_listener
+from sos.text_input import trim
+from sos.user_files import resolve_path
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -23,8 +25,8 @@ _NODE_FLAGS = (
     ("s3", "HOST:PORT", "S3 listener (default 127.0.0.1:9000)"),
     ("admin", "HOST:PORT", "admin listener (default 127.0.0.1:9400)"),
     ("gateways", "N", "gateway processes (default: one per core, at most 4)"),
-    ("memory-bytes", "BYTES", "what this node may take (default: all that it is given)"),
-    ("scrub-bytes-s", "BYTES", "how fast the paced scrub re-reads blobs (default 10485760)"),
+    ("memory-bytes", "SIZE", "what this node may take, such as 1GiB (default: all it is given)"),
+    ("scrub-bytes-s", "SIZE", "how fast the paced scrub re-reads blobs (default 10MiB)"),
     ("s3-tls-cert", "FILE", "certificate chain for HTTPS"),
     ("s3-tls-key", "FILE", "its private key"),
     ("region", "NAME", "the cluster's region (default: report us-east-1, accept any)"),
@@ -49,18 +51,45 @@ _NODE_FLAGS = (
 )
 
 
+class UserPath(click.Path):
+    """A path as a person types it: see ``resolve_path``."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:  # noqa: ANN401
+        try:
+            path = resolve_path(
+                os.fspath(value), lambda text: click.echo(f"sos: warning: {text}", err=True)
+            )
+        except ValueError as error:
+            self.fail(f"{value!r}: {error}", param, ctx)
+        return super().convert(path, param, ctx)
+
+
+class _Trimmed(click.ParamType[str]):
+    name = "text"
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return trim(value)
+
+
+# Types for options and arguments. The command itself reports a directory that it cannot read.
+DIRECTORY = UserPath(readable=False)
+TRIMMED = _Trimmed()
+
+
 def node_options(function: Function) -> Function:
     """The flags of a node's configuration; the command receives them as ``**flags``."""
     for flag, placeholder, text in reversed(_NODE_FLAGS):
-        function = click.option(f"--{flag}", metavar=placeholder, help=text)(function)
+        function = click.option(f"--{flag}", metavar=placeholder, help=text, multiple=True)(
+            function
+        )
     return click.option("--config", "config_file", metavar="FILE", help="TOML file of settings")(
         function
     )
 
 
-def given_flags(flags: dict[str, str | None]) -> dict[str, str]:
-    """The flags that were given, by flag name."""
-    return {name.replace("_", "-"): text for name, text in flags.items() if text is not None}
+def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
+    """Every value of each flag that was given, by flag name."""
+    return {name.replace("_", "-"): texts for name, texts in flags.items() if texts}
 
 
 def admin_option(function: Function) -> Function:
@@ -77,7 +106,7 @@ def admin_option(function: Function) -> Function:
 
 def _parse_admin(context: click.Context, parameter: click.Parameter, value: str) -> Address:
     try:
-        return parse_address(value)
+        return parse_http_listener("127.0.0.1" + trim(value) if trim(value)[:1] == ":" else value)
     except ValueError as error:
         raise click.UsageError(f"--admin {value!r}: {error}") from error
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import sys
 from collections.abc import Sequence
@@ -37,17 +38,17 @@ def show_endpoints(
     say(f"  access key {access_key}", f"  secret key {secret_key}")
     console.print("\n[bold]aws-cli[/bold]")
     say(
-        f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret_key}"
+        f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={shlex.quote(secret_key)}"
         f" AWS_DEFAULT_REGION={region} AWS_ENDPOINT_URL={url}",
         "aws s3 mb s3://demo",
         "echo hello | aws s3 cp - s3://demo/hello.txt && aws s3 cp s3://demo/hello.txt -",
     )
     console.print("\n[bold]boto3[/bold]")
-    # Without s3v4, boto3 presigns with the old signature, which nothing here answers to.
+    # Without s3v4, boto3 presigns with Signature Version 2, which a node may turn off.
     say(
         "import boto3, botocore.config",
         f"s3 = boto3.client('s3', endpoint_url='{url}', region_name='{region}',"
-        f" aws_access_key_id='{access_key}', aws_secret_access_key='{secret_key}',"
+        f" aws_access_key_id='{access_key}', aws_secret_access_key={secret_key!r},"
         " config=botocore.config.Config(signature_version='s3v4'))",
         "s3.create_bucket(Bucket='demo2')",
         "s3.put_object(Bucket='demo2', Key='hello.txt', Body=b'hello')",
@@ -72,7 +73,7 @@ def _own_command() -> str:
     if found is not None and Path(found).resolve() == own.resolve():
         return "sos"
     here = Path.cwd()
-    return str(own.relative_to(here) if own.is_relative_to(here) else own)
+    return shlex.quote(str(own.relative_to(here) if own.is_relative_to(here) else own))
 
 
 class _Keys:

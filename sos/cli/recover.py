@@ -10,7 +10,7 @@ from functools import partial
 
 import click
 
-from sos.cli.options import confirm, fail
+from sos.cli.options import DIRECTORY, UserPath, confirm, fail
 from sos.clock import SystemClock
 from sos.config import parse_address
 from sos.core.recovery import Plan, Survey
@@ -18,6 +18,7 @@ from sos.core.recovery import recover as recover_directory
 from sos.disk import OwnersDisk
 from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.raft.epochs import count_of
+from sos.text_input import split_list
 
 
 class _Heard(Enum):
@@ -30,7 +31,7 @@ class _Heard(Enum):
 
 
 @click.command()
-@click.argument("directory", metavar="DIR")
+@click.argument("directory", metavar="DIR", type=DIRECTORY)
 @click.option("--only", required=True, metavar="NAME,...", help="all members that survived")
 @click.option(
     "--epoch",
@@ -49,7 +50,7 @@ class _Heard(Enum):
 @click.option(
     "--bodies-from",
     multiple=True,
-    type=click.Path(exists=True, dir_okay=False, resolve_path=True),
+    type=UserPath(exists=True, dir_okay=False, resolve_path=True),
     metavar="FILE",
     help="the catalog/*/data.mdb of another stopped member, for small bodies that are damaged here; may be repeated",
 )
@@ -64,7 +65,7 @@ def recover(
     yes: bool,
 ) -> None:
     """Go on with the survivors of a lost majority."""
-    names = [name.strip() for name in only.split(",") if name.strip()]
+    names = split_list(only)
     if bodies_from and len(set(names)) > 1:
         raise click.UsageError("--bodies-from is for a node that goes on alone: name one in --only")
     run = partial(
@@ -74,7 +75,7 @@ def recover(
         names,
         clock=SystemClock(),
         begun=epoch,
-        never_admitted=[name.strip() for name in never_admitted.split(",")],
+        never_admitted=split_list(never_admitted),
         bodies_from=bodies_from,
     )
     survey, plan = run(is_sure=False)

@@ -11,7 +11,7 @@ from queue import SimpleQueue
 import click
 
 from sos.catalog.model import NodeId
-from sos.cli.options import confirm
+from sos.cli.options import DIRECTORY, TRIMMED, confirm
 from sos.clock import SystemClock, SystemIds
 from sos.config import parse_address
 from sos.core.recovery import member_list
@@ -24,9 +24,9 @@ from sos.settings import reached_at
 
 
 @click.command()
-@click.argument("directory", metavar="DIR")
+@click.argument("directory", metavar="DIR", type=DIRECTORY)
 @click.option("--moved", is_flag=True, help="the directory was moved; nothing newer ever ran")
-@click.option("--name", help="of its node, if its identity file is damaged")
+@click.option("--name", type=TRIMMED, help="of its node, if its identity file is damaged")
 @click.option(
     "--force", is_flag=True, help="also if the others may be no majority that can heal it"
 )

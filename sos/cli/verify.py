@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from sos.cli.options import fail
+from sos.cli.options import UserPath, fail
 from sos.cli.progress import LiveLine
 from sos.errors import EXIT_USAGE
 from sos.verify.directory import NotVerifiable, verify_directory
@@ -19,7 +19,7 @@ _ADVICE = "delete nothing, and start the node: it mends from the others, or says
 
 
 @click.command(short_help="Check the directory of a stopped node.")
-@click.argument("directory", type=click.Path(path_type=Path))
+@click.argument("directory", type=UserPath(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="one JSON object")
 def verify(directory: Path, as_json: bool) -> None:
     """Read every record and every blob in DIRECTORY of a stopped node; nothing is changed.

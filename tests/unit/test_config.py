@@ -105,7 +105,7 @@ def test_every_problem_is_reported_at_once(tmp_path: Path) -> None:
         assert expected in text
 
 
-@pytest.mark.parametrize("content", [b"\xff\xfe", b"[node\n", None])
+@pytest.mark.parametrize("content", [b"\xff\xff", b"[node\n", None])
 def test_a_file_that_cannot_be_read_is_the_one_problem(
     tmp_path: Path, content: bytes | None
 ) -> None:

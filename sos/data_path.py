@@ -1,0 +1,76 @@
+"""Checks of ``--data`` that run before a node writes anything."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Final
+
+_ONE_DIRECTORY: Final = (
+    "a node has one data directory; to use several disks, join them with RAID, LVM or ZFS"
+)
+_MISTAKES: Final = (
+    (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {_ONE_DIRECTORY}"),
+    (re.compile(r"^https?:/"), "looks like a URL; give a local directory, and peers in --seeds"),
+    (re.compile(r"\$[{(A-Za-z_]"), "contains a variable that nothing expanded; give the full path"),
+    (re.compile(r"^[\"'\u201c\u2018]"), "includes its quotation marks; remove them"),
+)
+_NETWORK_FILE_SYSTEMS: Final = frozenset(
+    {
+        *("nfs", "nfs4", "cifs", "smb3", "9p", "afs", "ceph", "lustre", "beegfs", "gpfs"),
+        *("fuse.glusterfs", "fuse.ceph-fuse", "fuse.sshfs", "fuse.s3fs", "fuse.rclone"),
+        *("fuse.gcsfuse", "fuse.juicefs"),
+    }
+)
+
+
+def check_data_path(path: str, given: Sequence[str]) -> tuple[list[str], list[str]]:
+    """The problems and the warnings for the data directory at the absolute ``path``.
+
+    ``given`` has every value of ``--data``. A directory that already belongs to a node gets
+    warnings only, because that node must keep starting.
+    """
+    parent = _existing_parent(path)
+    findings = []
+    if len(set(given)) > 1:
+        findings.append(f"--data is given {len(given)} times, but {_ONE_DIRECTORY}")
+    if os.path.isdir(os.path.join(path, ".minio.sys")):
+        findings.append(
+            f"--data {path!r} holds a MinIO store (.minio.sys), which SOS cannot read; give SOS "
+            "a directory of its own and copy the objects with an S3 client"
+        )
+    findings.extend(
+        f"--data {path!r} {cause} (if the name is right, create the directory first)"
+        for pattern, cause in _MISTAKES
+        if pattern.search(path[len(parent) :].lstrip("/"))
+    )
+    warnings = []
+    if (kind := file_system_type(parent)) in _NETWORK_FILE_SYSTEMS:
+        warnings.append(
+            f"--data {path!r} is on a network file system ({kind}), where the catalog's locks "
+            "and memory map are not safe; use a local disk or a block volume"
+        )
+    if os.path.isfile(os.path.join(path, "identity")):
+        return [], [f"{text}; this node keeps using {path!r}" for text in findings] + warnings
+    return findings, warnings
+
+
+def _existing_parent(path: str) -> str:
+    while not os.path.exists(path) and path != os.path.dirname(path):
+        path = os.path.dirname(path)
+    return path
+
+
+def file_system_type(path: str, mount_table: str = "/proc/self/mountinfo") -> str:
+    """The type of the file system at ``path`` (proc_pid_mountinfo(5)); "" if it is unknown."""
+    try:
+        device = os.stat(path).st_dev
+        with open(mount_table, encoding="utf-8", errors="replace") as lines:
+            for line in lines:
+                mount, _, source = line.partition(" - ")
+                if mount.split(" ")[2:3] == [f"{os.major(device)}:{os.minor(device)}"]:
+                    return source.partition(" ")[0]
+    except OSError:
+        return ""
+    return ""
