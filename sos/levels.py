@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.errors import MadeByNewer
+from sos.errors import MadeByNewer, NotYet
 
 FIRST: Final = 1  # of every release that does not tell its own
 SECOND: Final = 2  # multipart uploads, versions, tags, bucket settings, limited keys and accounts
@@ -23,6 +23,14 @@ SIXTH: Final = 6  # the uploads of a deleted bucket go by and by
 SEVENTH: Final = 7
 LEVEL: Final = SEVENTH  # the highest this build applies
 UNKNOWN: Final = 1 << 16  # of what this build does not know: above every level there is
+
+
+class StorageClassNotYet(NotYet):
+    """A write names a storage class other than STANDARD, and a member is below level 7."""
+
+    def __init__(self, message: str, storage_class: str) -> None:
+        super().__init__(message)
+        self.storage_class = storage_class
 
 
 def check_level(what: str, level: int) -> None:

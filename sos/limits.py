@@ -91,6 +91,7 @@ PARTS_MAX: Final = 10_000  # of a multipart upload (UG: qfacts)
 PART_BYTES_MIN: Final = 5 * MIB  # but of the last one
 MULTIPART_BYTES_MAX: Final = 50 * 1000**4  # of an object uploaded in parts
 # How long a Complete or Abort is answered again the same.
+INVOCATION_KEPT_MS: Final = 3600 * 1000  # a retry of a conditional write gets the first result
 FINISHED_UPLOAD_MS: Final = 24 * 3600 * 1000
 PARTS_RELEASED_MAX: Final = 256  # of forgotten objects, with each log entry: about 5 ms
 UPLOADS_DROPPED_MAX: Final = 256  # of deleted buckets, likewise: 25 to 40 ms with a part each

@@ -23,7 +23,7 @@ from sos.blob.stride import next_stride
 from sos.blob.turns import Pace, at_once
 from sos.catalog.model import BlobId, NodeId
 from sos.checksum import crc32
-from sos.errors import Corruption, Unavailable
+from sos.errors import Corruption, ReplicasUnreachable, Unavailable
 from sos.failpoints import hit
 from sos.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
 
@@ -47,7 +47,7 @@ def least_busy(
 
 
 def _unchecked(blob_id: BlobId) -> Unavailable:
-    return Unavailable(f"blob {blob_id.hex()}: its only copy is not checked yet")
+    return ReplicasUnreachable(f"blob {blob_id.hex()}: its only copy is not checked yet")
 
 
 @asynccontextmanager
@@ -311,7 +311,7 @@ class BlobReader:
                         yield block
             if index == before:
                 told = f"blob {wanted.blob_id.hex()}: no good copy of block {index} found: {last_error}"
-                raise Unavailable(told) if unreachable else Corruption(told)
+                raise ReplicasUnreachable(told) if unreachable else Corruption(told)
 
     def _sources(self, wanted: _Wanted, *, local: bool) -> list[PeerAddress | None]:
         """``None`` is this node. Members that do not answer probes come last; this disk first, unless it is behind."""

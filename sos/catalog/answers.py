@@ -130,6 +130,13 @@ class PartRefused:
 Result = Stored | Done | Deleted | DeletedMany | UploadCreated | PartRefused | Rejection
 
 
+class SavedResult(NamedTuple):
+    """The result that retries of a call receive until ``expires_ms``."""
+
+    result: Result
+    expires_ms: int
+
+
 # --- what views tell ------------------------------------------------------------------------------
 class ListedObject(NamedTuple):
     """One key of a listing. A named tuple: pages of 1,000 are built on a hot path."""

@@ -6,6 +6,7 @@ Later operations see the writes of earlier ones, of their own entry and of entri
 from __future__ import annotations
 
 import hashlib
+import mmap
 import struct
 from collections.abc import Sequence
 from typing import Final, Protocol
@@ -36,7 +37,7 @@ from sos.packing import PackingError
 
 FORMAT_VERSION: Final = 1
 CHAIN_BYTES: Final = 16
-PAGE_BYTES: Final = 4096
+PAGE_BYTES: Final = min(mmap.PAGESIZE, 32 * 1024)  # LMDB's page size
 DIGEST_EVERY: Final = 1024
 DIGESTS_KEPT: Final = 64
 REMOVALS_KEPT: Final = 1000

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from sos.catalog import upload_codec
 from sos.catalog.commands import (
+    FINGERPRINT_BYTES,
     Command,
+    ConditionalWrite,
     CopyObject,
     CreateAccessKey,
     CreateAccount,
@@ -21,6 +24,7 @@ from sos.catalog.commands import (
     DueUpload,
     DueVersion,
     Expire,
+    Idempotent,
     NewBytes,
     PutBucketSetting,
     PutObject,
@@ -82,6 +86,7 @@ from sos.packing import PackingError, pack, unpack
 
 _Value = TypeVar("_Value")
 _REPORT_TAG: Final = 7  # of ``ReportHolders``, which is also told without decoding it
+_IDEMPOTENT_TAG: Final = 37
 
 
 # --- encoders ---------------------------------------------------------------------------
@@ -263,6 +268,7 @@ _COMMAND_FIELDS: Final[dict[type, Callable[[Any], tuple[object, ...]]]] = {
         *(c.bypasses, c.version, c.access_epoch),
     ),
     Expire: lambda c: (32, 1, c.bucket, c.now_ms, c.versions, c.uploads),
+    Idempotent: lambda c: (_IDEMPOTENT_TAG, 1, c.fingerprint, c.now_ms, encode_command(c.write)),
     **upload_codec.ENCODERS,
 }
 
@@ -556,6 +562,16 @@ def _with_storage_class(fields: list[Any]) -> Command:
     return replace(command, headers=replace(command.headers, storage_class=text(label)))
 
 
+def _idempotent(fields: list[Any]) -> Idempotent:
+    fingerprint, now_ms, data = fields
+    write = decode_command(data)
+    if not isinstance(write, ConditionalWrite):
+        raise refuse("idempotent command")
+    return Idempotent(
+        fingerprint=exact_bytes(fingerprint, FINGERPRINT_BYTES), now_ms=number(now_ms), write=write
+    )
+
+
 def _bypassing(fields: list[Any]) -> Command:
     (data,) = fields
     command = decode_command(data)
@@ -654,6 +670,7 @@ _COMMANDS: Final[dict[tuple[int, int], Callable[[list[Any]], Command]]] = {
     (9, 4): lambda fields: replace(_create_access_key(fields), objects_only=True),
     (12, 3): lambda fields: _raise_level(fields, SEVENTH),
     (36, 1): _with_storage_class,
+    (_IDEMPOTENT_TAG, 1): _idempotent,
     (42, 1): _rotate_root_key,
     **upload_codec.DECODERS,
 }
@@ -667,7 +684,7 @@ _OF_THIRD: Final = frozenset(
         *((3, 3), (4, 4), (5, 3), (6, 3), (22, 2)),
     }
 )
-_OF_SEVENTH: Final = frozenset({(9, 4), (12, 3), (36, 1), (42, 1)})
+_OF_SEVENTH: Final = frozenset({(9, 4), (12, 3), (36, 1), (_IDEMPOTENT_TAG, 1), (42, 1)})
 COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
     **{(tag, n): FIRST if n == 1 and tag <= 10 else SECOND for tag, n in _COMMANDS},
     **dict.fromkeys(_OF_THIRD, THIRD),
@@ -679,6 +696,7 @@ COMMAND_LEVELS: Final[dict[tuple[int, int], int]] = {
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_LEVELS.items()}
 _LONG_REPORT_BYTES: Final = 600  # 32 ids and a node's: they take as long to apply as a commit does
 _DELETES_TAGS: Final = (bytes([6]), bytes([34]))  # DeleteObjects, and a delete that bypasses locks
+_IDEMPOTENT_START: Final = bytes([_IDEMPOTENT_TAG])
 _KEYS_WEIGHT: Final = 64  # a thousand keys are 20 KB and 20 ms
 
 
@@ -689,6 +707,11 @@ def is_long_report(data: bytes) -> bool:
 
 def command_weight(data: bytes) -> int:
     """How many bytes of ordinary commands take about as long to apply as ``data``; of any bytes."""
+    if data[1:2] == _IDEMPOTENT_START:
+        with suppress(PackingError):
+            match unpack(data):
+                case [_, _, _, _, bytes(write)]:
+                    data = write
     return len(data) * (_KEYS_WEIGHT if data[1:2] in _DELETES_TAGS else 1)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from sos.catalog.model import (
     ALWAYS,
@@ -388,6 +388,19 @@ class AbortUpload:
     access_epoch: int = 0
 
 
+FINGERPRINT_BYTES: Final = 32
+ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload
+
+
+@value()
+class Idempotent:
+    """A write that takes effect at most once among all commands with the same ``fingerprint``."""
+
+    fingerprint: bytes
+    now_ms: int
+    write: ConditionalWrite
+
+
 Command = (
     CreateBucket
     | DeleteBucket
@@ -412,6 +425,7 @@ Command = (
     | UploadPart
     | CompleteUpload
     | AbortUpload
+    | Idempotent
 )
 
 

@@ -48,6 +48,8 @@ ACCOUNT: Final = b"\x42" + _SCOPE
 REQUEST: Final = b"\x50" + _SCOPE
 REQUESTS_OF: Final = b"\x51" + _SCOPE
 DIGEST: Final = b"\x52" + _SCOPE
+INVOCATION: Final = b"\x53" + _SCOPE
+INVOCATION_EXPIRY: Final = b"\x54" + _SCOPE
 UPLOAD: Final = b"\x60" + _SCOPE
 UPLOADS_OF: Final = b"\x61" + _SCOPE
 UPLOADS_OF_DEEP: Final = b"\x62" + _SCOPE
@@ -97,6 +99,8 @@ TABLES: Final = {
     REQUEST[0]: "requests",
     REQUESTS_OF[0]: "requests_of_entry",
     DIGEST[0]: "digests",
+    INVOCATION[0]: "invocations",
+    INVOCATION_EXPIRY[0]: "invocations_by_expiry",
     UPLOAD[0]: "uploads",
     UPLOADS_OF[0]: "uploads_of",
     UPLOADS_OF_DEEP[0]: "uploads_of_deep",
@@ -235,6 +239,14 @@ def requests_of_key(index: int) -> bytes:
 
 def digest_key(index: int) -> bytes:
     return DIGEST + _U64.pack(index)
+
+
+def invocation_key(fingerprint: bytes) -> bytes:
+    return INVOCATION + fingerprint
+
+
+def invocation_expiry_key(expires_ms: int, fingerprint: bytes) -> bytes:
+    return INVOCATION_EXPIRY + _U64.pack(expires_ms) + fingerprint
 
 
 def upload_key(upload: UploadId) -> bytes:

@@ -22,11 +22,12 @@ from sos.catalog.answers import (
     MemberCopies,
     MemberList,
     OwedBlob,
+    SavedResult,
     UploadPage,
     VersionPage,
     VersionPosition,
 )
-from sos.catalog.codec import decode_formation, decode_member_list
+from sos.catalog.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.environment import Environment, LmdbError, Transaction, begin, meaning_of
 from sos.catalog.model import (
     AccessKeyId,
@@ -289,6 +290,16 @@ class RowReader:
         """Of the node's last accepted report; 0 before the first."""
         copies = self.member_copies(node)
         return 0 if copies is None else copies.report_sequence
+
+    def invocation(self, fingerprint: bytes) -> SavedResult | None:
+        """The saved result of a client's call. It may have expired."""
+        row = self._row(keys.invocation_key(fingerprint), records.decode_number_and_bytes)
+        return None if row is None else SavedResult(decode_result(row[1]), expires_ms=row[0])
+
+    def has_invocation(self, prefix: bytes) -> bool:
+        """Whether a result is saved under any fingerprint that starts with ``prefix``."""
+        start = keys.invocation_key(prefix)
+        return next(self._rows(start, start), None) is not None
 
     def stored_result(self, request_id: RequestId) -> bytes | None:
         """The encoded result that is remembered under a request id."""

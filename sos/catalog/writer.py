@@ -13,6 +13,8 @@ from typing import Any, ClassVar, Final
 
 from sos.catalog import keys, records
 from sos.catalog.answers import MemberCopies
+from sos.catalog.codec import encode_result
+from sos.catalog.commands import FINGERPRINT_BYTES
 from sos.catalog.environment import Transaction
 from sos.catalog.keys import PIECE
 from sos.catalog.model import (
@@ -434,6 +436,26 @@ class RowWriter(RowReader):
         record = write.record
         self._add(keys.account_key(account_number(record.account)), records.encode_account(record))
 
+    def _save_invocation(self, write: writes.SaveInvocation) -> None:
+        expired = self.invocation(write.fingerprint)
+        if expired is not None:
+            self._forget_invocation(
+                keys.invocation_expiry_key(expired.expires_ms, write.fingerprint)
+            )
+        end = keys.invocation_expiry_key(write.now_ms, b"")
+        for _ in range(_PURGED_WITH_EACH):
+            oldest = self._first_key(keys.INVOCATION_EXPIRY)
+            if oldest is None or oldest >= end:
+                break
+            self._forget_invocation(oldest)
+        row = records.encode_number_and_bytes(write.expires_ms, encode_result(write.result))
+        self._add(keys.invocation_key(write.fingerprint), row)
+        self._add(keys.invocation_expiry_key(write.expires_ms, write.fingerprint), b"")
+
+    def _forget_invocation(self, expiry_key: bytes) -> None:
+        self._take(expiry_key)
+        self._take(keys.invocation_key(expiry_key[-FINGERPRINT_BYTES:]))
+
     WRITERS: ClassVar[dict[type, Callable[[Any, Any], None]]] = {
         writes.PutBucket: _write_bucket,
         writes.RemoveBucket: _remove_bucket,
@@ -456,4 +478,5 @@ class RowWriter(RowReader):
         writes.PutAccessKey: _write_access_key,
         writes.SetRootKey: _set_root_key,
         writes.PutAccount: _write_account,
+        writes.SaveInvocation: _save_invocation,
     }

@@ -18,6 +18,7 @@ from sos.core.cuts import Unreached
 from sos.core.handover import DiskReport
 from sos.core.messages import LogEnd, NodeReport
 from sos.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
+from sos.levels import LEVEL
 from sos.raft.members import MemberList
 from sos.raft.quarantine import ONLY_COPY
 
@@ -152,6 +153,10 @@ class Peers:
         One that never spoke since this process began counts as ``active``, for what it had to apply was no more.
         """
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
+
+    def lowest_reported_level(self, nodes: Collection[str]) -> int:
+        """The lowest level among those of ``nodes`` that have reported one."""
+        return min((n for node, n in self._levels.items() if node in nodes), default=LEVEL)
 
     def levels_by_name(self) -> dict[str, int]:
         """Of all that spoke lately, members or not; of each name its newest incarnation's."""

@@ -49,7 +49,7 @@ from sos.core.snapshots import SnapshotFetch, installed_at
 from sos.core.sync_times import SyncTimes
 from sos.disk_sizes import disk_sizes
 from sos.errors import FatalStop, Removed
-from sos.levels import FOURTH
+from sos.levels import FOURTH, SEVENTH
 from sos.limits import COMMIT_S_MAX, DRAIN_S_MAX, LEADER_SILENT_S_MAX, MIB, READ_BARRIER_S_MAX
 from sos.link.protocol import Barrier, NodeState
 from sos.link.server import Connection, LinkServer
@@ -600,10 +600,16 @@ class Member:
         with self.store.view() as view:
             return view.level()
 
-    def may_raise_level(self) -> bool:
-        """A new cluster uses what this release brought as soon as every member has it; an older one may still go back."""
+    def level_to_raise_to(self) -> int | None:
+        """The level that a new cluster adopts as soon as every member supports it.
+
+        An upgraded cluster is not raised, so that it can still go back to its former release.
+        """
         self._is_new = self._is_new and self.applied_level() < FOURTH
-        return self._is_new and self.lowest_level() >= FOURTH
+        if not self._is_new:
+            return None
+        lowest = self.lowest_level()
+        return next((level for level in (SEVENTH, FOURTH) if lowest >= level), None)
 
     def _needed_level(self) -> int:
         """What a newcomer must apply: a command of this level is in the catalog, or on its way there."""
@@ -652,6 +658,7 @@ class Member:
             is_disk_full=self.disk.is_full,
             is_clock_off=self._is_clock_off,
             other_domains=self._other_domains(),
+            reported_level=self.peers.lowest_reported_level(members.nodes),
         )
         if state != self._pushed:
             self._pushed = state

@@ -29,7 +29,7 @@ from sos.core.messages import encode_answers, encode_proposals
 from sos.errors import OutcomeUnknown
 from sos.levels import FIFTH, FIRST
 from sos.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
-from sos.link.protocol import Answer, answer_of, answers_by_frame
+from sos.link.protocol import DISKS_FULL, Answer, answer_of, answers_by_frame
 from sos.link.waiting import Operations
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 
@@ -142,7 +142,7 @@ class Proposer:
             else:
                 origin.answer(row[0], Answer.NOT_YET)
         for row in rows[room:]:
-            origin.answer(row[0], Answer.QUEUE_FULL)
+            origin.answer(row[0], Answer.QUEUE_FULL, DISKS_FULL if self.is_held_up else b"")
         if not self._is_pump_due:
             self._is_pump_due = True
             self._loop.call_soon(self.pump)

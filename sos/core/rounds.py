@@ -100,8 +100,8 @@ class Rounds:
         self._tell_leader()
         if node.raft.is_leader:
             self._record_recovery()
-            if node.may_raise_level():
-                self._propose(RaiseLevel())
+            if (level := node.level_to_raise_to()) is not None:
+                self._propose(RaiseLevel(level=level))
             node.driver.update(table.member_views(node))
             views = table.member_views(node)  # again: the driver may have taken learners in
             self._mind_own_disk(disk, views)

@@ -12,6 +12,7 @@ from enum import IntEnum
 from typing import Any, Final
 
 from sos.catalog.model import BlobId, NodeId
+from sos.levels import LEVEL
 from sos.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.packing import PackingError, pack, unpack
 from sos.values import value
@@ -60,6 +61,10 @@ class Answer(IntEnum):
     QUEUE_FULL = 2  # certainly not applied; the client is told to slow down
     UNKNOWN = 3  # perhaps applied: only the same request id may be sent again
     NOT_YET = 4  # certainly not applied: not every member runs a release that knows the command
+
+
+# The payload of QUEUE_FULL when the leader takes nothing because too many disks are full.
+DISKS_FULL: Final = b"disks full"
 
 
 def answer_of(number: int) -> Answer:
@@ -114,6 +119,8 @@ class NodeState:
     is_clock_off: bool = False  # those of half of the members within reach differ from it
     # The `--s3-domain` of members, unless it is this node's; None: too few are heard, and the last word stands.
     other_domains: tuple[str, ...] | None = None
+    # The lowest feature level among the members that have reported theirs.
+    reported_level: int = LEVEL
 
 
 @value()
@@ -242,6 +249,7 @@ def encode_state(state: NodeState) -> bytes:
         state.takes_rows,
         state.is_clock_off,
         state.other_domains,
+        state.reported_level,
     )
 
 
@@ -249,7 +257,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
     """The state in the fields after the kind. Raises: ProtocolError."""
     try:
         node, cluster, formed, generation, applied, leader, leads, *rest = fields
-        members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains = rest
+        members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains, level = rest
         return NodeState(
             node=NodeId(node),
             cluster_id=cluster,
@@ -267,9 +275,10 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             takes_rows=takes_rows,
             is_clock_off=is_clock_off,
             other_domains=None if domains is None else tuple(domains),
+            reported_level=level,
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("a state frame has sixteen fields") from error
+        raise ProtocolError("a state frame has seventeen fields") from error
 
 
 def _member_fields(member: MemberState) -> list[object]:

@@ -12,12 +12,26 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.clock import Clock
-from sos.errors import NoMajority, NotYet, OutcomeUnknown, QueueFull, Unavailable
+from sos.errors import (
+    NodeUnavailable,
+    NoMajority,
+    NotYet,
+    OutcomeUnknown,
+    QueueFull,
+    StorageFull,
+    Unavailable,
+)
 from sos.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
-from sos.link.protocol import Answer, Barrier
+from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # Without a leader this long: 503 (design, section 12).
 _LEADERLESS_S_MAX: Final = READ_BARRIER_S_MAX
+
+
+def _queue_error(payload: bytes) -> Unavailable:
+    if payload == DISKS_FULL:
+        return StorageFull("the disks of too many members are full")
+    return QueueFull("too many writes wait for the leader")
 
 
 class _Operation:
@@ -124,7 +138,7 @@ class Operations:
             elif operation.future.done():
                 del self._waiting[request_id]
             elif answer == Answer.QUEUE_FULL and not operation.was_unknown:
-                self._end(operation, QueueFull("too many operations wait for the leader"))
+                self._end(operation, _queue_error(payload))
             elif answer == Answer.NOT_YET and not operation.was_unknown:
                 self._end(operation, NotYet(f"this needs every node at version {__version__}"))
             else:
@@ -158,7 +172,9 @@ class Operations:
         """The link closes: nothing will be answered any more."""
         for operation in list(self._waiting.values()):
             is_unknown = operation.was_unknown or operation.is_flying
-            error = OutcomeUnknown("closing") if is_unknown else Unavailable("closing")
+            error = (
+                OutcomeUnknown("closing") if is_unknown else NodeUnavailable("it is shutting down")
+            )
             self._end(operation, error)
         self._outbox.clear()
 
@@ -240,5 +256,5 @@ class Rounds:
         """The link closes."""
         for _, future in self._flying + self._next:
             if not future.done():
-                future.set_exception(Unavailable("closing"))
+                future.set_exception(NodeUnavailable("it is shutting down"))
         self._flying, self._next = [], []

@@ -6,19 +6,23 @@ Source: s3.md section 9. Both tables say nothing of the inside.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import assert_never
+from typing import Final, assert_never
 
 from sos.catalog.answers import Rejection
 from sos.errors import (
     ClockOff,
     MembersChanged,
     NodeFull,
+    NodeUnavailable,
     NoMajority,
     NotYet,
     QueueFull,
+    ReplicasUnreachable,
+    Shortage,
     StorageFull,
     Unavailable,
 )
+from sos.levels import StorageClassNotYet
 from sos.limits import MULTIPART_BYTES_MAX
 from sos.s3.errors import (
     AccessDenied,
@@ -34,6 +38,7 @@ from sos.s3.errors import (
     InvalidArgument,
     InvalidBucketState,
     InvalidRequest,
+    InvalidStorageClass,
     MethodNotAllowed,
     NoSuchBucket,
     NoSuchKey,
@@ -45,44 +50,64 @@ from sos.s3.errors import (
     SlowDown,
 )
 
+_NOT_APPLIED: Final = "Nothing was changed by this attempt."
+_RETRY_NOT_APPLIED: Final = (
+    "This attempt had no effect, but an earlier attempt of the request may have been applied."
+)
 
-def unavailable_error(error: Unavailable) -> S3Error:
-    """What a client is told of ``error``: why, but nothing of the inside."""
+
+def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
+    """The answer to a request that was certainly not applied: the cause, and what to do next.
+
+    ``is_retry``: the client has sent this request before, and may not know what became of it.
+    """
+    effect = _RETRY_NOT_APPLIED if is_retry else _NOT_APPLIED
+    if isinstance(error, StorageClassNotYet):  # the answer of releases without storage classes
+        return InvalidStorageClass(
+            error.storage_class,
+            message=f"Not every node of the cluster stores this storage class: {error}.",
+        )
+    if isinstance(error, NotYet):
+        return FeatureNotImplemented(
+            message=f"Not every node of the cluster knows this operation: {error}. {effect}"
+        )
+    cause, advice = _cause_and_advice(error)
+    return SlowDown(message=f"{cause}. {effect} {advice}.")
+
+
+def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
+    """Errors whose text can hold node addresses or file names get a fixed sentence."""
     match error:
-        case QueueFull():
-            return SlowDown(
-                message="Too many changes wait for the leader, or too many disks are full. Nothing was changed. Please reduce your request rate."
-            )
         case NoMajority():
-            return SlowDown(
-                message="No majority of the cluster's nodes answers. Nothing was changed. Please try again."
-            )
+            return "No majority of the cluster's nodes answers", "Please try again"
         case MembersChanged():
-            return SlowDown(
-                message="The members of the cluster changed during this upload. Nothing was stored. Please try again."
-            )
+            return "The members of the cluster changed during this upload", "Please try again"
         case NodeFull():
-            return SlowDown(
-                message="The disk of this node is full, so it cannot tell what is newest. Please ask another node."
+            return (
+                "The disk of this node is full, so it cannot follow the cluster",
+                "Please use another node",
             )
         case ClockOff():
-            return SlowDown(
-                message="The clock of this node differs from that of others, and this bucket has lifecycle rules or locks."
-                " Nothing was changed. Please ask another node, or set the clock."
-            )
-        case NotYet():
-            return FeatureNotImplemented(
-                message=f"Not every node of the cluster knows this operation: {error}. Nothing was changed."
+            return (
+                "The clock of this node differs from that of the others, and this bucket has"
+                " lifecycle rules or locks",
+                "Please use another node, or set the clock",
             )
         case StorageFull():
-            return SlowDown(
-                message="The disk of this node, or the disks of too many others, are nearly full. Nothing was stored."
-                " Ask another node; if all say so, delete objects or add space."
+            return (
+                "The disk of this node, or the disks of too many others, are nearly full",
+                "Use another node; if all say so, delete objects or add space",
             )
+        case Shortage():
+            return "This node is short of memory or file descriptors", "Please try again"
+        case ReplicasUnreachable():
+            return "No node with an intact replica of the object answers", "Please try again"
+        case QueueFull():
+            return f"SOS is overloaded: {error}", "Please reduce your request rate"
+        case NodeUnavailable():
+            return f"This node cannot serve the request: {error}", "Please try another node"
         case _:
-            return SlowDown(
-                message="The request cannot be served now. Nothing was changed. Please try again."
-            )
+            return "The request cannot be served now; the node's log says why", "Please try again"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,7 +193,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return InvalidArgument(
                 "x-amz-bypass-governance-retention",
                 "",
-                message="x-amz-bypass-governance-retention is only applicable to Object Lock enabled buckets.",
+                message="x-amz-bypass-governance-retention is only applicable to Object Lock enabled buckets."
+                " Leave the header out, or start SOS with --s3-compat minio.",
             )
         case Rejection.NO_SUCH_UPLOAD:
             return NoSuchUpload(subject.upload)
@@ -190,15 +216,17 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.OBJECT_TOO_LARGE:
             return EntityTooLarge("", str(MULTIPART_BYTES_MAX))
-        case (
-            Rejection.SOURCE_CHANGED
-            | Rejection.DELETE_NEEDS_TIME  # answered by saying when
-            | Rejection.SOURCE_IN_PARTS  # answered by writing its bytes anew
-            | Rejection.HOLDERS_TOO_FEW
-            | Rejection.BLOB_BELOW_FLOOR
-            | Rejection.ACCESS_CHANGED
-        ):
-            return ServiceUnavailable()  # certainly not applied, and another attempt may succeed
+        case Rejection.SOURCE_CHANGED:
+            return _try_again("The source of the copy was replaced again and again")
+        case Rejection.ACCESS_CHANGED:
+            return _try_again("Other requests kept changing the access settings of this resource")
+        case Rejection.HOLDERS_TOO_FEW:
+            return _try_again("The members of the cluster kept changing during this upload")
+        case Rejection.BLOB_BELOW_FLOOR:
+            return _try_again("The upload took so long that its data was garbage collected")
+        case Rejection.DELETE_NEEDS_TIME | Rejection.SOURCE_IN_PARTS:
+            # The service repeats the command in the form that these two ask for.
+            return _try_again("The bucket or the source changed during the request")
         case (
             Rejection.BLOB_ALREADY_NAMED
             | Rejection.TOO_OLD_TO_REMEMBER  # perhaps applied long ago, and forgotten
@@ -209,3 +237,7 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
         ):
             return InternalError()
     assert_never(rejection)
+
+
+def _try_again(cause: str) -> S3Error:
+    return ServiceUnavailable(message=f"{cause}. This attempt had no effect. Please try again.")

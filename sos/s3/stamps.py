@@ -14,6 +14,7 @@ from sos.catalog.commands import (
     CreateUpload,
     DeleteObject,
     Expire,
+    Idempotent,
     PutObject,
     RaiseLevel,
     RaiseSweepFloor,
@@ -45,6 +46,8 @@ def stamped(command: Command, stamp: Stamp) -> Command:
             return command
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
+        case Idempotent():
+            raise AssertionError("a write is stamped before it is wrapped")
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=stamp.acl)
         case PutObject():

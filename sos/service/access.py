@@ -3,25 +3,45 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from weakref import WeakValueDictionary
 
+from sos.catalog.commands import (
+    ConditionalWrite,
+    CopyObject,
+    CreateUpload,
+    Idempotent,
+    PutBucketSetting,
+    PutObject,
+)
 from sos.catalog.environment import LmdbError
-from sos.catalog.model import Stored
+from sos.catalog.model import STANDARD_CLASS, Stored
 from sos.catalog.reader import ViewBehind
 from sos.catalog.restoring import bad_small_body
 from sos.catalog.rules.current import has_lock, lifecycle
 from sos.catalog.views import View
-from sos.errors import BadRow, ClockOff, Corruption, NotAllowed, Unavailable
+from sos.errors import (
+    BadRow,
+    ClockOff,
+    Corruption,
+    NodeUnavailable,
+    NotAllowed,
+    NotYet,
+    QueueFull,
+    Unavailable,
+)
 from sos.failpoints import hit
+from sos.levels import SEVENTH, StorageClassNotYet
 from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.service.conflicts import conflict_attempts
 from sos.service.lookups import Lookups
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Container, Iterator
+    from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator
     from types import TracebackType
 
     from sos.catalog.answers import Rejection, Result
@@ -29,6 +49,7 @@ if TYPE_CHECKING:
     from sos.catalog.model import BlobId
     from sos.link import Barrier, NodeState
     from sos.service.courtesy import Courtesy
+    from sos.service.invocations import Attempt
 
 T = TypeVar("T")
 # The core applied it already: a reopened environment shows it at once.
@@ -83,7 +104,6 @@ class Admission(Protocol):
 # Of the request that this task answers; None: the node itself asks. Here and not in every call, so that no use case
 # can forget it: a view is opened, and a command proposed, in one place.
 ADMISSION: ContextVar[Admission | None] = ContextVar("sos_admission", default=None)
-_JUDGED_AGAIN_MAX: Final = 8  # access settings that change during one request
 
 
 class CatalogLink(Protocol):
@@ -168,39 +188,91 @@ class CatalogAccess:
         self._generation = 0  # the newest that the core told of
         self._shared: _SharedView | None = None
         self._guarded: set[str] = set()  # buckets that say who may do what, as far as was seen
+        self._setting_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # How often a client began and ended to wait for the cluster or for another member.
         self._waits_begun = self._waits_ended = 0
 
-    async def propose(self, command: Command) -> Result:
-        """The stored result of ``command``. Raises: Unavailable, OutcomeUnknown, NotAllowed."""
+    async def propose(self, command: Command, attempt: Attempt | None = None) -> Result:
+        """The stored result of ``command``, or that of an earlier ``attempt`` of the same call.
+
+        Raises: Unavailable, OutcomeUnknown, NotAllowed.
+        """
         admission = ADMISSION.get()
-        if admission is None:
-            result = await self.link.propose(command)
-        else:
-            result = await self._propose_admitted(admission, command)
+        try:
+            if admission is None:
+                result = await self._send(command, attempt)
+            else:
+                result = await self._propose_admitted(admission, command, attempt)
+        except NotYet as error:
+            if (name := _storage_class(command)) != STANDARD_CLASS:
+                raise StorageClassNotYet(str(error), name) from error
+            raise
         hit("ack.before_send")
         # Only these results say where they stand; another write is placed by the log itself.
         SERVED_INDEX.set(result.commit_index if isinstance(result, Stored) else 0)
         return result
 
-    async def _propose_admitted(self, admission: Admission, command: Command) -> Result:
-        """Propose what was admitted; again, if who may do what was changed meanwhile and it still is."""
+    def _send(self, command: Command, attempt: Attempt | None) -> Awaitable[Result]:
+        if attempt is None:
+            return self.link.propose(command)
+        assert isinstance(command, ConditionalWrite)
+        return self._send_once(command, attempt)
+
+    async def _send_once(self, write: ConditionalWrite, attempt: Attempt) -> Result:
+        """Propose with deduplication, or without it while a member runs an older release.
+
+        NotYet alone would not do as the test: after a change of leader it arrives as an unknown
+        outcome, and the client would get 500 during a rolling upgrade.
+        """
+        if self.link.state.reported_level >= SEVENTH or self.peek(View.level) >= SEVENTH:
+            once = Idempotent(fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=write)
+            with suppress(NotYet):
+                return await self.link.propose(once)
+        return await self.link.propose(write)
+
+    async def _propose_admitted(
+        self, admission: Admission, command: Command, attempt: Attempt | None
+    ) -> Result:
+        """Propose an authorized command; authorize it again if access settings changed meanwhile."""
         if self.link.state.is_clock_off:
             await self._check_goes_without_time(admission)
         if not admission.is_judged and (admission.needs_judge or admission.bucket in self._guarded):
             await self.check(_nothing)
-        result = await self._watched("write", self.link.propose(admission.stamped(command)))
-        for _ in range(_JUDGED_AGAIN_MAX):
+        result = await self._watched("write", self._send(admission.stamped(command), attempt))
+        if not admission.is_outdated(result):
+            return result
+        if len(self._guarded) >= _GUARDED_MAX:
+            self._guarded.clear()
+        self._guarded.add(admission.bucket)
+        for _ in conflict_attempts():
+            async with self._setting_lock(command):
+                await self.read(_nothing)
+                if admission.takes_steps:
+                    break
+                result = await self._send(admission.stamped(command), attempt)
             if not admission.is_outdated(result):
                 break
-            if len(self._guarded) >= _GUARDED_MAX:
-                self._guarded.clear()
-            self._guarded.add(admission.bucket)
-            await self.read(_nothing)
-            if admission.takes_steps:
-                break
-            result = await self.link.propose(admission.stamped(command))
         return result
+
+    @asynccontextmanager
+    async def _setting_lock(self, command: Command) -> AsyncIterator[None]:
+        """Let conflicting changes of one bucket's settings retry one at a time. Raises: QueueFull.
+
+        Each change invalidates all others in flight, so N of them would need N * N / 2 proposals.
+        """
+        if not isinstance(command, PutBucketSetting):
+            yield
+            return
+        lock = self._setting_locks.setdefault(command.bucket, asyncio.Lock())
+        try:
+            async with asyncio.timeout(COMMIT_S_MAX):
+                await lock.acquire()
+        except TimeoutError as error:
+            raise QueueFull("too many changes of this bucket's settings are waiting") from error
+        try:
+            yield
+        finally:
+            lock.release()
 
     async def _check_goes_without_time(self, admission: Admission) -> None:
         """Raises: ClockOff, if a wrong date could cost a version in this bucket (decision 107); Unavailable, NotAllowed."""
@@ -264,7 +336,7 @@ class CatalogAccess:
                 answer = attempt()
             except ViewBehind as error:
                 if waited_s >= READ_BARRIER_S_MAX:
-                    raise Unavailable("the catalog view is behind the barrier") from error
+                    raise NodeUnavailable("its catalog is behind that of the cluster") from error
             except Corruption as error:
                 if (row_key := await self._restore(error, restored)) is None:
                     return await self._ask(elsewhere, error)
@@ -395,7 +467,7 @@ class CatalogAccess:
             with self._reader.view(generation=self.link.state.generation) as view:
                 return query(view)
         except ViewBehind as error:
-            raise Unavailable("the catalog is being replaced") from error
+            raise NodeUnavailable("the catalog is being replaced") from error
 
     def follow_generation(self, state: NodeState) -> None:
         """Call it with each new state: a gateway that nobody asks would keep the disk space of a replaced catalog."""
@@ -414,7 +486,13 @@ class CatalogAccess:
     def damaged(self, error: Corruption) -> Unavailable:
         """Tell the core; what to raise instead."""
         self.link.report_damage(str(error))
-        return Unavailable("the catalog of this node is damaged")
+        return NodeUnavailable("the catalog of this node is damaged")
+
+
+def _storage_class(command: Command) -> str:
+    if isinstance(command, PutObject | CreateUpload):
+        return command.headers.storage_class
+    return command.storage_class if isinstance(command, CopyObject) else STANDARD_CLASS
 
 
 def _nothing(_: View) -> None:

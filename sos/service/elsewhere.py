@@ -19,7 +19,7 @@ from sos.catalog.keys import INLINE
 from sos.catalog.model import AccessKeyId, Expiry, NodeId, UploadId
 from sos.catalog.records import decode_object, encode_object, seal
 from sos.catalog.restoring import is_original
-from sos.errors import BadRow, Corruption, Unavailable
+from sos.errors import BadRow, Corruption, NodeUnavailable, Unavailable
 from sos.limits import KIB
 from sos.packing import pack, unpack
 from sos.service.access import SERVED_INDEX
@@ -145,7 +145,7 @@ class Elsewhere:
                 continue
             log.warning("service.elsewhere.answered", peer=member.node)
             return found
-        raise Unavailable("the catalog of this node is damaged, and no other member answered")
+        raise NodeUnavailable("the catalog of this node is damaged, and no other member answered")
 
     def _found_with_span(self, fields: list[Any]) -> Found | Rejection:
         """Raises: as ``_found``."""

@@ -17,6 +17,7 @@ from sos.catalog.rules.current import lifecycle
 from sos.catalog.rules.upload import whole_algorithm
 from sos.errors import Corruption
 from sos.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.service import invocations
 from sos.service.reading import SOURCE_REJECTIONS, marker_refusal
 
 if TYPE_CHECKING:
@@ -198,6 +199,7 @@ class UploadService:
         lost = await self._find_lost(request)
         if lost is not None:
             return PartRefused(fault=PartFault.INVALID, number=lost)
+        now_ms = self._clock.wall_ms()
         return await self._access.propose(
             CompleteUpload(
                 access_key=target.access_key,
@@ -205,12 +207,13 @@ class UploadService:
                 key=target.key,
                 upload=request.upload,
                 parts=request.parts,
-                modified_ms=self._clock.wall_ms(),
+                modified_ms=now_ms,
                 condition=request.condition,
                 checksum=request.checksum,
                 composite=request.composite,
                 size_bytes=request.size_bytes,
-            )
+            ),
+            invocations.of_complete(request, now_ms),
         )
 
     async def _find_lost(self, request: CompleteRequest) -> int | None:

@@ -24,6 +24,7 @@ from sos.catalog.rules.conditions import without_future, write_refusal
 from sos.errors import Corruption
 from sos.failpoints import hit
 from sos.limits import COMMIT_S_MAX, INLINE_BYTES_MAX, OBJECT_BYTES_MAX
+from sos.service import invocations
 from sos.service.reading import SOURCE_REJECTIONS, ObjectReader, find_record, marker_refusal
 from sos.service.requests import Found, Target
 
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from sos.service.reading import Finding
     from sos.service.requests import (
         CopyRequest,
+        Invocation,
         LockRequest,
         PutRequest,
         UploadBody,
@@ -77,20 +79,35 @@ class ObjectService(ObjectReader):
         self._versioned: set[str] = set()  # buckets whose deletes make markers, as far as is known
 
     async def check_write(
-        self, target: Target, condition: WriteCondition, size_bytes: int | None = None
+        self,
+        target: Target,
+        condition: WriteCondition,
+        size_bytes: int | None = None,
+        invocation: Invocation | None = None,
     ) -> Rejection | None:
-        """Why a write would be refused now; ``None``: go on, apply decides (design 5.1).
+        """Why a write would be refused now, before its body is read; None: go on, apply decides.
 
-        ``size_bytes`` of the body, if it is known: one small body into a bucket that took the last one needs no
-        look, which would cost more than the refusal of it by apply.
+        ``size_bytes``: of the body, if known. A small body for a bucket that took the last write
+        needs no check, which would cost more than a rejection by apply.
+
+        With an ``invocation``, the condition may fail only because an earlier attempt succeeded.
+        It is then left to apply, except on the first attempt of a large upload, which saves the
+        transfer.
         """
         writer = (target.access_key, target.bucket)
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
+        if invocation is not None and (is_small or not invocation.is_first_attempt):
+            condition, invocation = ALWAYS, None
         if is_small and condition is ALWAYS and writer in self._writers:
             return None
 
         def query(view: View) -> Rejection | None:
-            return _judge_early(view, self._access.lookups, target, condition)
+            is_repeat = invocation is not None and view.has_invocation(
+                invocations.put_prefix(invocation, target, condition)
+            )
+            return _judge_early(
+                view, self._access.lookups, target, ALWAYS if is_repeat else condition
+            )
 
         return await self._access.check(query)
 
@@ -118,7 +135,7 @@ class ObjectService(ObjectReader):
     def _propose_put(
         self, request: PutRequest, body: Body | None, digests: UploadDigests
     ) -> Coroutine[Any, Any, Result]:
-        target = request.target
+        target, now_ms = request.target, self._clock.wall_ms()
         return self._access.propose(
             PutObject(
                 access_key=target.access_key,
@@ -127,13 +144,14 @@ class ObjectService(ObjectReader):
                 body=body,
                 etag=digests.md5.hex(),
                 md5=digests.md5,
-                modified_ms=self._clock.wall_ms(),
+                modified_ms=now_ms,
                 checksum=digests.checksum,
                 headers=request.headers,
                 condition=request.condition,
                 tags=request.tags,
                 lock=request.lock,
-            )
+            ),
+            invocations.of_put(request, digests, now_ms),
         )
 
     async def put_tags(self, target: Target, tags: tuple[tuple[str, str], ...]) -> Result:
@@ -182,7 +200,12 @@ class ObjectService(ObjectReader):
         )
 
     async def delete(
-        self, target: Target, condition: WriteCondition, *, bypasses: bool = False
+        self,
+        target: Target,
+        condition: WriteCondition,
+        *,
+        bypasses: bool = False,
+        invocation: Invocation | None = None,
     ) -> Result:
         """Delete the key, or the version that the target names; an absent one is a success.
 
@@ -200,7 +223,10 @@ class ObjectService(ObjectReader):
                 bypasses=bypasses,
             )
 
-        result = await self._propose_delete(target.bucket, command)
+        attempt = invocations.of_delete(
+            invocation, target, condition, (), bypasses=bypasses, now_ms=self._clock.wall_ms()
+        )
+        result = await self._propose_delete(target.bucket, command, attempt)
         hit("delete.after_commit")
         return result
 
@@ -211,6 +237,7 @@ class ObjectService(ObjectReader):
         entries: tuple[DeleteEntry, ...],
         *,
         bypasses: bool = False,
+        invocation: Invocation | None = None,
     ) -> Result:
         """Delete all ``entries`` in one command. ``bypasses``: as ``delete``."""
 
@@ -223,20 +250,27 @@ class ObjectService(ObjectReader):
                 bypasses=bypasses,
             )
 
-        return await self._propose_delete(bucket, command)
+        target = Target(access_key, bucket, "")
+        attempt = invocations.of_delete(
+            invocation, target, ALWAYS, entries, bypasses=bypasses, now_ms=self._clock.wall_ms()
+        )
+        return await self._propose_delete(bucket, command, attempt)
 
     async def _propose_delete(
-        self, bucket: str, command: Callable[[int], DeleteObject | DeleteObjects]
+        self,
+        bucket: str,
+        command: Callable[[int], DeleteObject | DeleteObjects],
+        attempt: invocations.Attempt | None,
     ) -> Result:
         """A delete says when it happens only where that makes a delete marker: elsewhere an older release knows it."""
         if bucket not in self._versioned:
-            result = await self._access.propose(command(0))
+            result = await self._access.propose(command(0), attempt)
             if result is not Rejection.DELETE_NEEDS_TIME:
                 return result
             if len(self._versioned) >= _WRITERS_MAX:
                 self._versioned.clear()
             self._versioned.add(bucket)
-        return await self._access.propose(command(self._clock.wall_ms()))
+        return await self._access.propose(command(self._clock.wall_ms()), attempt)
 
     async def copy(self, request: CopyRequest) -> Result:
         """Point the key at the source's bytes; source and destination are decided at one log index.
@@ -254,18 +288,26 @@ class ObjectService(ObjectReader):
         while self._clock.monotonic() - started < COMMIT_S_MAX:
             found = await self.find(request.source, with_body=True)
             if isinstance(found, Rejection):
-                return SOURCE_REJECTIONS.get(found, found)
-            if found.record.is_marker:
-                return marker_refusal(request.source)
-            try:
-                result = await self._copy_bytes(request, found)
-            except Corruption:
-                if not await self.was_replaced(request.source, found):
-                    raise
-                continue
+                result = await self._refuse_copy(request, SOURCE_REJECTIONS.get(found, found))
+            elif found.record.is_marker:
+                result = await self._refuse_copy(request, marker_refusal(request.source))
+            else:
+                try:
+                    result = await self._copy_bytes(request, found)
+                except Corruption:
+                    if not await self.was_replaced(request.source, found):
+                        raise
+                    continue
             if result is not Rejection.SOURCE_CHANGED:
                 return result
         return Rejection.SOURCE_CHANGED
+
+    async def _refuse_copy(self, request: CopyRequest, rejection: Rejection) -> Result:
+        """The answer to a copy whose source is missing; an earlier attempt may still have found it."""
+        if request.invocation is None:
+            return rejection
+        # No version has commit index 0, so apply returns the saved result or a rejection.
+        return await self._propose_copy(request, None, 0)
 
     async def _check_source(self, source: Target) -> None:
         """A copy shares bytes unread, and its client may delete the source after it. Raises: Corruption."""
@@ -335,7 +377,8 @@ class ObjectService(ObjectReader):
                 new=new,
                 storage_class=request.storage_class,
                 lock=request.lock,
-            )
+            ),
+            invocations.of_copy(request, now_ms),
         )
 
 

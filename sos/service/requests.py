@@ -42,6 +42,13 @@ class Target(NamedTuple):
     version: VersionNumber | None = None
 
 
+class Invocation(NamedTuple):
+    """One call of an SDK. All of its attempts carry the same ``id``."""
+
+    id: str
+    is_first_attempt: bool = False  # False also if the client does not number its attempts
+
+
 class PutRequest(NamedTuple):
     """Everything of a PutObject but its bytes."""
 
@@ -50,6 +57,7 @@ class PutRequest(NamedTuple):
     condition: WriteCondition = ALWAYS
     tags: tuple[tuple[str, str], ...] = ()
     lock: ObjectLock | None = None
+    invocation: Invocation | None = None  # here and below: given for conditional writes only
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +74,7 @@ class CopyRequest:
     tags: tuple[tuple[str, str], ...] | None = None  # None: the source's
     lock: ObjectLock | None = None  # never the source's
     storage_class: str = STANDARD_CLASS  # never the source's
+    invocation: Invocation | None = None
 
 
 class CreateUploadRequest(NamedTuple):
@@ -109,6 +118,7 @@ class CompleteRequest(NamedTuple):
     checksum: Checksum | None
     composite: bool | None
     size_bytes: int | None
+    invocation: Invocation | None = None
 
 
 class UploadDigests(NamedTuple):

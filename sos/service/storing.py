@@ -126,7 +126,7 @@ class BodyStore:
             async with stream:
                 return await self._write_blob(self._new_blob_id(), _as_bytes(stream))
         except Corruption as error:
-            raise Unavailable("the members that held the bytes are gone") from error
+            raise MembersChanged("the members that held the bytes are gone") from error
         finally:
             await self._drop(written)
 

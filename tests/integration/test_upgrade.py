@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
 import threading
 import zlib
 from collections.abc import Iterator
@@ -21,10 +20,11 @@ import pytest
 from sos import __version__
 from sos.cli.doctor import diagnose
 from sos.errors import EXIT_USAGE
-from sos.levels import FOURTH, LEVEL
+from sos.levels import LEVEL
 from sos.verify.directory import NotVerifiable, verify_directory
 from tests.integration.changing import RETRY_PAUSES_S, member_done
 from tests.integration.cluster import REPOSITORY, Cluster, TestNode
+from tests.integration.releases import checkout
 from tests.integration.stores import (
     BUCKET,
     KIB,
@@ -51,22 +51,8 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with the code of the release before."""
     if not hasattr(os, "memfd_create"):
         pytest.skip("the release before does not start on a Python without os.memfd_create")
-    tag, commit = PREVIOUS.read_text().split()
-    git = ["git", "-C", str(REPOSITORY)]
-    tree = tmp_path_factory.mktemp("previous")
-    try:
-        tagged = subprocess.run(
-            [*git, "rev-list", "-1", tag], capture_output=True, text=True, check=False
-        )
-        assert tagged.stdout.strip() in ("", commit), f"{tag} was moved"
-        source = tag if tagged.stdout else commit  # not every clone has the tags
-        packed = subprocess.run([*git, "archive", source, "sos"], capture_output=True, check=True)
-        subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
-    except (OSError, subprocess.CalledProcessError) as error:
-        if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
-            pytest.fail(f"commit {commit} is not here: `git fetch --unshallow`")
-        pytest.skip(f"commit {commit} is not here: {error}")
-    return tree
+    _, commit = PREVIOUS.read_text().split()
+    return checkout(commit, tmp_path_factory.mktemp("previous"))
 
 
 class Load:
@@ -213,7 +199,7 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(
         REPOSITORY / "sos", tree / "sos", ignore=shutil.ignore_patterns("__pycache__", "*.pyc")
     )
-    _patch(tree / "sos" / "levels.py", "\nLEVEL: Final = SIXTH", f"\nLEVEL: Final = {NEXT}")
+    _patch(tree / "sos" / "levels.py", "\nLEVEL: Final = SEVENTH", f"\nLEVEL: Final = {NEXT}")
     commands = tree / "sos" / "catalog" / "command_codec.py"
     _patch(commands, "return (5, 1, *plain)", "return (5, 9, *plain)")
     _patch(
@@ -246,7 +232,7 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         for key in ("a", "b"):
             put_ok(new, key, b"body")
         cluster.wait(
-            lambda: _levels(cluster, new) == (FOURTH, {"n1": NEXT, "n2": LEVEL}),
+            lambda: _levels(cluster, new) == (LEVEL, {"n1": NEXT, "n2": LEVEL}),
             "a new cluster has the level of this release",
         )
 

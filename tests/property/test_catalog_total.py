@@ -22,6 +22,7 @@ from sos.catalog.commands import (
     AbortUpload,
     Command,
     CompleteUpload,
+    ConditionalWrite,
     CopyObject,
     CreateAccessKey,
     CreateAccount,
@@ -34,6 +35,7 @@ from sos.catalog.commands import (
     DueUpload,
     DueVersion,
     Expire,
+    Idempotent,
     ListedPart,
     NewBytes,
     Operation,
@@ -46,6 +48,7 @@ from sos.catalog.commands import (
     RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
+    RotateRootKey,
     SetVersioning,
     UploadPart,
 )
@@ -383,8 +386,25 @@ third_level: st.SearchStrategy[Command] = st.one_of(
     ),
 )
 
+seventh_level = st.one_of(
+    st.builds(
+        RotateRootKey,
+        access_key=access_keys,
+        secret_key=texts,
+        created_ms=numbers,
+        replaces=access_keys,
+    ),
+    st.builds(
+        Idempotent,
+        fingerprint=st.sampled_from([bytes(32), b"\xff" * 32]),
+        now_ms=numbers,
+        write=(second_level | third_level).filter(lambda one: isinstance(one, ConditionalWrite)),
+    ),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
+    | seventh_level
     | third_level
     | st.one_of(
         st.builds(

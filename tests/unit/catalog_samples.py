@@ -34,6 +34,7 @@ from sos.catalog.commands import (
     DueUpload,
     DueVersion,
     Expire,
+    Idempotent,
     ListedPart,
     NewBytes,
     Operation,
@@ -46,6 +47,7 @@ from sos.catalog.commands import (
     RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
+    RotateRootKey,
     SeenSource,
     SetVersioning,
     UploadPart,
@@ -450,6 +452,28 @@ THIRD_COMMANDS: dict[str, Command] = {
         version=VersionNumber(5),
         access_epoch=3,
     ),
+}
+
+_INFREQUENT = replace(PLAIN, storage_class="STANDARD_IA")
+SEVENTH_COMMANDS: dict[str, Command] = {
+    "raise_level_7": RaiseLevel(level=7),
+    "put_in_class": replace(put("key", inline_body(1)), headers=_INFREQUENT),
+    "copy_in_class": replace(copy("from", "to"), storage_class="STANDARD_IA"),
+    "create_upload_in_class": CreateUpload(
+        access_key=ROOT,
+        bucket="bucket",
+        key="key",
+        random=b"r" * 8,
+        initiated_ms=5,
+        headers=_INFREQUENT,
+    ),
+    "create_key_for_objects": CreateAccessKey(
+        access_key=AccessKeyId("WRITER"), secret_key="secret", created_ms=5, objects_only=True
+    ),
+    "rotate_root_key": RotateRootKey(
+        access_key=AccessKeyId("NEWROOT"), secret_key="secret", created_ms=5, replaces=ROOT
+    ),
+    "idempotent": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=delete("key", if_match="e")),
 }
 
 RESULTS: dict[str, Result] = {

@@ -34,6 +34,7 @@ from tests.unit.catalog_samples import (
     NODES,
     RESULTS,
     SECOND_COMMANDS,
+    SEVENTH_COMMANDS,
     THIRD_COMMANDS,
     blob_id,
     formation,
@@ -47,7 +48,7 @@ GOLDEN: dict[str, dict[str, Any]] = json.loads(
 OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"command")
 
 
-ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS
+ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))

@@ -160,6 +160,7 @@ PURE = frozenset(
         "sos.s3.conditional",
         "sos.s3.cors",
         "sos.s3.dates",
+        "sos.s3.display_names",
         "sos.s3.errors",
         "sos.s3.form",
         "sos.s3.head",

@@ -66,6 +66,7 @@ from tests.unit.catalog_samples import (
     COMMANDS,
     ROOT,
     SECOND_COMMANDS,
+    SEVENTH_COMMANDS,
     THIRD_COMMANDS,
     Entry,
     Log,
@@ -107,6 +108,8 @@ def test_every_command_has_the_level_of_its_release() -> None:
     assert {command_level(encode_command(command)) for command in THIRD_COMMANDS.values()} == {
         THIRD
     }
+    seventh = {command_level(encode_command(command)) for command in SEVENTH_COMMANDS.values()}
+    assert seventh == {levels.SEVENTH}
     later = Checksum(algorithm=ChecksumAlgorithm.MD5, digest=bytes(16))
     for command in (put("k"), copy("a", "b")):
         changed = encode_command(replace(command, checksum=later))

@@ -25,6 +25,7 @@ from sos.catalog.commands import (
     DeleteObject,
     DeleteObjects,
     Expire,
+    Idempotent,
     Position,
     PutBucketSetting,
     PutObject,
@@ -47,6 +48,7 @@ from sos.catalog.rules.bucket import (
     decide_set_versioning,
 )
 from sos.catalog.rules.expiry import decide_expire
+from sos.catalog.rules.invocation import decide_idempotent
 from sos.catalog.rules.key import (
     decide_create_access_key,
     decide_create_account,
@@ -97,6 +99,7 @@ _RULES: Final[dict[type, Callable[[CatalogView, Any, Position], Decision]]] = {
     UploadPart: decide_upload_part,
     CompleteUpload: decide_complete_upload,
     AbortUpload: decide_abort_upload,
+    Idempotent: lambda view, command, position: decide_idempotent(view, command, position, decide),
 }
 
 

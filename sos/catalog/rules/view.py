@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from sos.catalog.answers import Result
+from sos.catalog.answers import Result, SavedResult
 from sos.catalog.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -97,6 +97,10 @@ class CatalogView(Protocol):
         ...
 
     def account(self, number: str) -> AccountRecord | None: ...
+
+    def invocation(self, fingerprint: bytes) -> SavedResult | None:
+        """The saved result of a client's call. It may have expired."""
+        ...
 
     def members(self) -> tuple[Member, ...]:
         """The voters of the list in force at this position."""
@@ -302,6 +306,16 @@ class PutAccount:
     record: AccountRecord
 
 
+@value()
+class SaveInvocation:
+    """Save the result of a client's call, and delete a few results that expired by ``now_ms``."""
+
+    fingerprint: bytes
+    result: Result
+    now_ms: int
+    expires_ms: int
+
+
 Write = (
     PutBucket
     | PutSetting
@@ -332,6 +346,7 @@ Write = (
     | PutAccessKey
     | SetRootKey
     | PutAccount
+    | SaveInvocation
 )
 
 

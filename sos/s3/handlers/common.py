@@ -9,6 +9,7 @@ from sos.catalog.answers import Rejection
 from sos.catalog.model import NOBODY, AccountId, account_number
 from sos.s3.errors import AccessDenied
 from sos.s3.refusals import Subject, s3_error_for
+from sos.s3.retries import parse_invocation
 from sos.s3.version_ids import parse_version_id, version_id, version_ids
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from sos.s3.operations import BucketOperation, CopySource
     from sos.service.access import CatalogAccess
     from sos.service.buckets import BucketService
+    from sos.service.requests import Invocation
 
 
 # In all of S3 (UG: acl-overview).
@@ -124,6 +126,11 @@ class OwnerCheck:
         if refusal is not None:
             raise rejected(refusal, exchange, operation.bucket)
         await self.check(exchange, operation.bucket, operation.expected_owner)
+
+
+def invocation_if(exchange: Exchange, *, is_conditional: bool) -> Invocation | None:
+    """The SDK call of a conditional write. Other writes do not pay for deduplication."""
+    return parse_invocation(exchange.head.headers) if is_conditional else None
 
 
 def rejected(rejection: Rejection, exchange: Exchange, bucket: str = "", key: str = "") -> S3Error:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from sos.catalog.answers import Done, PartFault, PartRefused, Rejection, UploadCreated
-from sos.catalog.model import Stored
+from sos.catalog.model import ALWAYS, Stored
 from sos.catalog.rules.upload import part_refusal, whole_algorithm
 from sos.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.s3.admission import current_admission
 from sos.s3.body import Upload, read_document
 from sos.s3.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
+from sos.s3.display_names import with_display_names
 from sos.s3.errors import (
     EntityTooSmall,
     InvalidArgument,
@@ -19,6 +20,7 @@ from sos.s3.errors import (
     InvalidRequest,
 )
 from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import invocation_if
 from sos.s3.lifecycle import abort_headers, expiration_headers
 from sos.s3.multipart_xml import (
     parse_complete,
@@ -184,6 +186,7 @@ class MultipartHandlers:
                 checksum=operation.checksum,
                 composite=operation.composite,
                 size_bytes=operation.size_bytes,
+                invocation=invocation_if(exchange, is_conditional=operation.condition != ALWAYS),
             )
         )
         if isinstance(result, PartRefused):
@@ -224,7 +227,9 @@ class MultipartHandlers:
             owner_id=admission.owner_id(),
             others=admission.other_initiators([found.record]),
         )
-        return xml_response(document, abort_headers(found.expiry))
+        return xml_response(
+            with_display_names(document, self._settings), abort_headers(found.expiry)
+        )
 
     async def list_uploads(self, exchange: Exchange, operation: ListMultipartUploads) -> Response:
         """ListMultipartUploads (S3 API)."""
@@ -243,9 +248,10 @@ class MultipartHandlers:
             raise self._rejected(page, exchange, target)
         admission = current_admission()
         others = admission.other_initiators(page.uploads)
-        return xml_response(
-            render_list_uploads(operation, page, owner_id=admission.owner_id(), others=others)
+        document = render_list_uploads(
+            operation, page, owner_id=admission.owner_id(), others=others
         )
+        return xml_response(with_display_names(document, self._settings))
 
     async def _find(
         self, exchange: Exchange, operation: UploadOperation

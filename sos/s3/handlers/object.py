@@ -6,17 +6,17 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.answers import Deleted, DeletedMany, Done, Rejection
-from sos.catalog.model import STANDARD_CLASS, ObjectLock, Stored, StoredHeaders
+from sos.catalog.model import ALWAYS, STANDARD_CLASS, ObjectLock, Stored, StoredHeaders
 from sos.errors import Corruption
 from sos.s3.admission import current_admission
 from sos.s3.attributes import render_attributes
 from sos.s3.body import Upload, read_document
-from sos.s3.checksums import checksum_header, checksum_headers
+from sos.s3.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header, checksum_headers
 from sos.s3.conditional import Full, NotModified, evaluate_read
 from sos.s3.dates import format_http_date
 from sos.s3.errors import AccessDenied, InvalidArgument, MethodNotAllowed, NoSuchKey
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import invocation_if, rejected
 from sos.s3.lifecycle import expiration_headers
 from sos.s3.locks import lock_headers
 from sos.s3.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
@@ -25,6 +25,7 @@ from sos.s3.refusals import Subject, s3_error_for
 from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging, render_tagging
 from sos.s3.turns import Turns
 from sos.s3.xml import parse_delete, render_copy_result, render_delete_result
+from sos.service.conflicts import conflict_attempts
 from sos.service.requests import CopyRequest, PutRequest, Target
 
 if TYPE_CHECKING:
@@ -59,7 +60,6 @@ PLAIN: Final = StoredHeaders()
 _IS_MARKER: Final = ("x-amz-delete-marker", "true")
 _NOT_OURS: Final = "?"  # before an id in a command: apply never takes it for "null"
 _ID_CHARS_MAX: Final = 1024
-_DELETE_ATTEMPTS_MAX: Final = 8  # who may do what is changed under a batch, again and again
 # A key overwritten between the barrier and the first byte, again and again.
 _READ_ATTEMPTS_MAX: Final = 3
 
@@ -87,8 +87,9 @@ class ObjectHandlers:
         target = _target(exchange, operation.bucket, operation.key)
         if operation.expected_owner is not None:
             await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        invocation = invocation_if(exchange, is_conditional=operation.condition is not ALWAYS)
         refusal = await self._objects.check_write(
-            target, operation.condition, operation.body.size_bytes
+            target, operation.condition, operation.body.size_bytes, invocation
         )
         if refusal is not None:
             raise rejected(refusal, exchange, operation.bucket, operation.key)
@@ -99,6 +100,7 @@ class ObjectHandlers:
             condition=operation.condition,
             tags=operation.tags,
             lock=operation.lock,
+            invocation=invocation,
         )
         result = await self._objects.put(request, upload)
         if not isinstance(result, Stored):
@@ -114,6 +116,7 @@ class ObjectHandlers:
         await self._owners.check(exchange, operation.bucket, operation.expected_owner)
         source = operation.source
         await self._owners.check(exchange, source.bucket, operation.expected_source_owner)
+        is_conditional = operation.condition != ALWAYS or bool(operation.source_condition_names)
         result = await self._objects.copy(
             CopyRequest(
                 target=_target(exchange, operation.bucket, operation.key),
@@ -130,6 +133,8 @@ class ObjectHandlers:
                 algorithm=operation.algorithm,
                 tags=operation.tags,
                 lock=operation.lock,
+                storage_class=operation.storage_class,
+                invocation=invocation_if(exchange, is_conditional=is_conditional),
             )
         )
         if isinstance(result, Rejection):
@@ -162,7 +167,10 @@ class ObjectHandlers:
             exchange, operation.bucket, operation.key, self._version(operation.version_id)
         )
         result = await self._objects.delete(
-            target, operation.condition, bypasses=operation.bypasses
+            target,
+            operation.condition,
+            bypasses=operation.bypasses,
+            invocation=invocation_if(exchange, is_conditional=operation.condition != ALWAYS),
         )
         if isinstance(result, Deleted):
             headers = [self._version_header(result.version)]
@@ -191,13 +199,19 @@ class ObjectHandlers:
     ) -> Response:
         bucket = operation.bucket
         await self._owners.find(exchange, bucket)  # without a barrier no key may be refused
-        for _ in range(_DELETE_ATTEMPTS_MAX):
+        is_conditional = any(entry.etag is not None for entry in request.entries)
+        invocation = invocation_if(exchange, is_conditional=is_conditional)
+        for _ in conflict_attempts():
             admitted = await self._admitted(request)
             entries = tuple(self._with_version(entry) for entry in admitted if entry is not None)
             result: Result = DeletedMany()
             if entries:
                 result = await self._objects.delete_many(
-                    exchange.access_key, bucket, entries, bypasses=operation.bypasses
+                    exchange.access_key,
+                    bucket,
+                    entries,
+                    bypasses=operation.bypasses,
+                    invocation=invocation,
                 )
             if result is not Rejection.ACCESS_CHANGED:
                 break
@@ -410,6 +424,7 @@ class ObjectHandlers:
             headers.append(("x-amz-mp-parts-count", str(record.part_count)))
             if operation.shows_checksum and span is not None and span.checksum is not None:
                 headers.append(checksum_header(span.checksum))
+                headers.append((TYPE_HEADER, COMPOSITE if record.composite else FULL_OBJECT))
         elif shows_checksum:
             parts = record.part_count if record.composite else 0
             headers += checksum_headers(record.checksum, parts)

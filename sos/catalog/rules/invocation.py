@@ -1,0 +1,54 @@
+"""Exactly-once execution of a client's call across its retries. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from sos.catalog.answers import Rejection
+from sos.catalog.commands import Command, Idempotent, Position
+from sos.catalog.rules.key import account_of
+from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
+from sos.limits import INVOCATION_KEPT_MS
+
+# These rejections are not answers for the client. The gateway corrects the command and proposes it
+# again, so saving one would make the call fail for good.
+_TRANSIENT: Final = frozenset(
+    {
+        Rejection.ACCESS_CHANGED,
+        Rejection.BLOB_ALREADY_NAMED,
+        Rejection.BLOB_BELOW_FLOOR,
+        Rejection.DELETE_NEEDS_TIME,
+        Rejection.HOLDERS_TOO_FEW,
+        Rejection.SOURCE_CHANGED,
+        Rejection.SOURCE_IN_PARTS,
+    }
+)
+
+
+def decide_idempotent(
+    view: CatalogView,
+    command: Idempotent,
+    position: Position,
+    decide: Callable[[CatalogView, Command, Position], Decision],
+) -> Decision:
+    """Return the saved result of an earlier attempt, or decide the write and save its result.
+
+    Rejections are saved too. Otherwise a delayed first attempt could succeed after the client has
+    seen its retry fail.
+    """
+    if account_of(view, command.write.access_key) is None:
+        return Decision(Rejection.INVALID_ACCESS_KEY)
+    saved = view.invocation(command.fingerprint)
+    if saved is not None and command.now_ms < saved.expires_ms:
+        return Decision(saved.result)
+    decision = decide(view, command.write, position)
+    if isinstance(decision.result, Rejection) and decision.result in _TRANSIENT:
+        return decision
+    save = SaveInvocation(
+        fingerprint=command.fingerprint,
+        result=decision.result,
+        now_ms=command.now_ms,
+        expires_ms=command.now_ms + INVOCATION_KEPT_MS,
+    )
+    return Decision(decision.result, [*decision.writes, save])

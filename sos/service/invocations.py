@@ -1,0 +1,117 @@
+"""Fingerprints that identify one SDK call across its retries. Pure.
+
+A fingerprint has two halves. The first covers what the request head says: invocation id, access
+key, operation, target and conditions. The second covers the content, which for a PUT is known only
+after the body has been read. Nodes of different releases must compute the same fingerprint, so the
+inputs use the catalog's stored encodings.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, NamedTuple
+
+from sos.catalog.commands import FINGERPRINT_BYTES
+from sos.catalog.fields import (
+    checksum_fields,
+    condition_fields,
+    headers_fields,
+    lock_fields,
+    source_condition_fields,
+)
+from sos.catalog.upload_codec import listed_fields
+from sos.packing import pack
+
+if TYPE_CHECKING:
+    from sos.catalog.commands import DeleteEntry
+    from sos.catalog.model import WriteCondition
+    from sos.service.requests import (
+        CompleteRequest,
+        CopyRequest,
+        Invocation,
+        PutRequest,
+        Target,
+        UploadDigests,
+    )
+
+
+class Attempt(NamedTuple):
+    """One attempt of the call with this fingerprint, made at ``now_ms``."""
+
+    fingerprint: bytes
+    now_ms: int
+
+
+def put_prefix(invocation: Invocation, target: Target, condition: WriteCondition) -> bytes:
+    """The first half of a PUT's fingerprint."""
+    return _head(invocation, "put", target, condition)
+
+
+def of_put(request: PutRequest, digests: UploadDigests, now_ms: int) -> Attempt | None:
+    if request.invocation is None:
+        return None
+    content = _digest(
+        digests.md5,
+        checksum_fields(digests.checksum),
+        headers_fields(request.headers),
+        request.tags,
+        request.lock and lock_fields(request.lock),
+    )
+    prefix = put_prefix(request.invocation, request.target, request.condition)
+    return Attempt(prefix + content, now_ms)
+
+
+def of_copy(request: CopyRequest, now_ms: int) -> Attempt | None:
+    if request.invocation is None:
+        return None
+    content = _digest(
+        request.source,
+        source_condition_fields(request.source_condition),
+        headers_fields(request.headers),
+        request.algorithm and request.algorithm.value,
+        request.tags,
+        request.lock and lock_fields(request.lock),
+        request.storage_class,
+    )
+    prefix = _head(request.invocation, "copy", request.target, request.condition)
+    return Attempt(prefix + content, now_ms)
+
+
+def of_complete(request: CompleteRequest, now_ms: int) -> Attempt | None:
+    if request.invocation is None:
+        return None
+    content = _digest(
+        request.upload,
+        listed_fields(request.parts),
+        checksum_fields(request.checksum),
+        request.composite,
+        request.size_bytes,
+    )
+    prefix = _head(request.invocation, "complete", request.target, request.condition)
+    return Attempt(prefix + content, now_ms)
+
+
+def of_delete(
+    invocation: Invocation | None,
+    target: Target,
+    condition: WriteCondition,
+    entries: tuple[DeleteEntry, ...],
+    *,
+    bypasses: bool,
+    now_ms: int,
+) -> Attempt | None:
+    """For DeleteObject, which has no ``entries``, and DeleteObjects, whose target has no key."""
+    if invocation is None:
+        return None
+    rows = [(entry.key, entry.etag, entry.version_id, entry.version) for entry in entries]
+    return Attempt(_head(invocation, "delete", target, condition) + _digest(rows, bypasses), now_ms)
+
+
+def _head(
+    invocation: Invocation, operation: str, target: Target, condition: WriteCondition
+) -> bytes:
+    return _digest(invocation.id, operation, target, condition_fields(condition))
+
+
+def _digest(*fields: object) -> bytes:
+    return hashlib.blake2b(pack(fields), digest_size=FINGERPRINT_BYTES // 2).digest()

@@ -1,0 +1,49 @@
+"""The features of level 7 during and after a rolling upgrade from 0.2.0."""
+
+from tests.faults.dropping_proxy import DroppingProxy
+from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.releases import RELEASE_0_2_0, checkout
+from tests.integration.test_sdk_retries import connect, error_of, retried
+
+BUCKET = "upgrade"
+
+
+def upgrade(cluster, node):
+    assert cluster.stop_node(node) == 0
+    node.program = REPOSITORY
+    cluster.start_node(node)
+    cluster.wait_ready()
+    cluster.wait_in_sync()
+
+
+def test_conditional_writes_and_storage_classes_wait_for_the_last_member(tmp_path):
+    (tmp_path / "old").mkdir()
+    old = checkout(RELEASE_0_2_0, tmp_path / "old")
+    with Cluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            node.program = old
+        cluster.start()
+        first, second, last = cluster.nodes
+        with DroppingProxy([first.s3_port]) as proxy, connect(proxy.endpoint) as s3:
+            s3.create_bucket(Bucket=BUCKET)
+            for node in (first, second):
+                upgrade(cluster, node)
+                create = {"Bucket": BUCKET, "Key": node.name, "Body": b"me", "IfNoneMatch": "*"}
+                etag = s3.put_object(**create)["ETag"]
+                assert error_of(s3.put_object, **create)["Code"] == "PreconditionFailed"
+                s3.delete_object(Bucket=BUCKET, Key=node.name, IfMatch=etag)
+                refused = error_of(s3.put_object, **create, StorageClass="STANDARD_IA")
+                assert refused["Code"] == "InvalidStorageClass"
+                assert first.status()["level"] < 7
+
+            upgrade(cluster, last)
+            cluster.wait(
+                lambda: {row["level"] for row in first.status()["members"]} == {7},
+                "every member reports level 7",
+            )
+            s3.put_object(Bucket=BUCKET, Key="cool", Body=b"data", StorageClass="STANDARD_IA")
+            proxy.drop_next_response()
+            retried(s3.put_object(Bucket=BUCKET, Key="lock", Body=b"me", IfNoneMatch="*"))
+
+            assert first.status()["level"] == 7
+            assert s3.head_object(Bucket=BUCKET, Key="cool")["StorageClass"] == "STANDARD_IA"
