@@ -125,7 +125,7 @@ def open_token(secret: bytes, token: str) -> ListPosition:
 
 
 def list_position(
-    secret: bytes, *, token: str | None, start_after: str | None, superset: bool = False
+    secret: bytes, *, token: str | None, start_after: str | None
 ) -> ListPosition:
     """Where a ListObjectsV2 page begins: the token beats ``start-after``. Raises: InvalidArgument."""
     if not token:
