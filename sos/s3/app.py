@@ -25,6 +25,7 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import XML, Exchange, RequestIds, Response
 from sos.s3.head import parse_head, printable
+from sos.s3.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.probes import PROBE_PATHS, Probes
 from sos.s3.proxies import TrustedProxies
 from sos.s3.refusals import unavailable_error
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 
     from sos.clock import Clock, IdSource
     from sos.s3.connection import Connection
-    from sos.s3.exchange import Client
+    from sos.s3.exchange import Client, RawBody
     from sos.s3.gate import Gate
     from sos.s3.head import RequestHead
     from sos.s3.request_body import RequestBody
@@ -58,6 +59,7 @@ _ABOUT_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 # AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
 _WAIT_FOR_START: Final = (("x-amz-retry-after", "3000"),)
+_OUT_OF_MEMORY: Final = "This node is out of memory. Please try again, or ask another node."
 
 
 class S3App:
@@ -208,7 +210,8 @@ class S3App:
         except MemoryError:
             log.error("s3.request.memory", operation=record.operation)
             # of a read it is certain that it changed nothing
-            refusal = SlowDown() if wire.method in ("GET", "HEAD") else InternalError()
+            is_read = wire.method in ("GET", "HEAD")
+            refusal = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
         except Exception as error:  # noqa: BLE001 - our bug: the client gets a 500 with the request id
             log.error(
                 "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
@@ -261,6 +264,9 @@ class S3App:
                 return await store()
             finally:
                 self._tls_bytes_left += ahead_bytes
+        raw_body: RawBody = body
+        if self._settings.minio_compat and lacks_payload_hash(head):
+            head, raw_body = await add_payload_hash(head, body)
         ahead_bytes = self._take_room(body)
         try:
             verified, key = await self._gate.admit(head, target)
@@ -273,7 +279,7 @@ class S3App:
                     verified=verified,
                     access_key=AccessKeyId(verified.access_key),
                     key=key,
-                    raw_body=body,
+                    raw_body=raw_body,
                     client=record,
                     is_memory_short=self._is_memory_short,
                 )

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.lifecycle import DAY_MS
 from sos.s3 import operations as ops
-from sos.s3.dates import parse_amz_date
 from sos.s3.head import with_query_headers
 from sos.s3.policy_conditions import OF_LOCKS, OF_OBJECTS_TAG, OF_REQUESTS_TAG, SEPARATOR, TAG_KEYS
+from sos.s3.signature_context import context_of_signature
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -64,10 +64,7 @@ def context_of_request(
         found["s3:tlsversion"] = client.tls_version
     if proof:
         found["s3:authtype"] = proof
-        found["s3:signatureversion"] = "AWS4-HMAC-SHA256"
-        signed_s = parse_amz_date(_date_of(head))
-        if signed_s is not None:
-            found["s3:signatureage"] = str(now_ms - signed_s * 1000)
+        found |= context_of_signature(head, is_form=proof == FORM, now_ms=now_ms)
     found |= {key: head.headers[name] for name, key in _HEADERS.items() if name in head.headers}
     found |= {
         f"s3:{name.lower()}": head.params[name] for name in _PARAMETERS if name in head.params
@@ -75,11 +72,6 @@ def context_of_request(
     return found | {
         f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
     }
-
-
-def _date_of(head: RequestHead) -> str:
-    """When it was signed; of a presigned request a parameter says it."""
-    return head.headers.get("x-amz-date") or head.params.get("X-Amz-Date", "")
 
 
 def context_of_asker(who: Asker) -> dict[str, str]:

@@ -4,6 +4,7 @@ import json
 import time
 from urllib.parse import quote
 
+import boto3
 import pytest
 
 from sos.s3.target import S3Settings
@@ -120,6 +121,32 @@ def test_claim_is_logged_without_its_signature(client, line_of, query, headers):
     assert (line["access_key"], line["claimed_access_key"]) == ("", "WHO")
     assert "5ec2e7" not in json.dumps(line)
     assert SECRET_KEY not in json.dumps(line)
+
+
+@pytest.mark.parametrize(
+    ("secret", "logged"), [(SECRET_KEY, (204, ACCESS_KEY, None)), ("wrong", (403, "", ACCESS_KEY))]
+)
+def test_form_names_its_key_and_its_object(client, line_of, secret, logged):
+    s3 = boto3.client(
+        "s3",
+        endpoint_url=f"http://{client.authority}",
+        aws_access_key_id=ACCESS_KEY,
+        aws_secret_access_key=secret,
+        region_name="us-east-1",
+    )
+    fields = s3.generate_presigned_post("logs", "by-form")["fields"]
+    parts = [f'name="{name}"\r\n\r\n{value}' for name, value in fields.items()]
+    parts.append('name="file"; filename="f"\r\n\r\ndata')
+    body = "".join(f"--b\r\nContent-Disposition: form-data; {part}\r\n" for part in parts) + "--b--"
+    client.send(
+        "POST /logs HTTP/1.1\r\nHost: h\r\nContent-Type: multipart/form-data; boundary=b\r\n"
+        f"Content-Length: {len(body)}\r\n\r\n{body}".encode()
+    )
+
+    line = line_of(client.receive())
+
+    assert (line["status"], line["access_key"], line.get("claimed_access_key")) == logged
+    assert (line["bucket"], line["key"]) == ("logs", "by-form")
 
 
 def test_anonymous_request_does_not_inherit_the_key_of_its_connection(client, line_of):

@@ -1,6 +1,8 @@
 """Unsigned health probes on the S3 port, and what a client meets while a node starts."""
 
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 import boto3
 import pytest
@@ -8,6 +10,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from sos.s3.target import S3Settings
+from tests.integration.cluster import Cluster
 from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
 
 LIVE = ["/_sos/healthz", "/minio/health/live"]
@@ -78,6 +81,26 @@ def test_other_requests_are_not_answered_as_probes(endpoint):
     assert probe(endpoint, "/_sos/healthz", "DELETE").code == "AccessDenied"
     assert probe(endpoint, "/minio/health/live?AWSAccessKeyId=a&Signature=b").status in (400, 403)
     assert probe(endpoint, "/minio/health/cluster?maintenance=true").status == 501
+
+
+def test_real_node_answers_probes_and_logs_the_forwarded_client(tmp_path):
+    flags = ["--trusted-proxies", "127.0.0.1", "--log-level", "info"]
+    with Cluster(tmp_path, count=1, flags=flags) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+
+        def status(path):
+            with closing(HTTPConnection("127.0.0.1", node.s3_port, timeout=20)) as link:
+                link.request("GET", path, headers={"X-Forwarded-For": "192.0.2.1"})
+                return link.getresponse().status
+
+        assert [status(path) for path in LIVE + READY] == [200] * 5
+        assert status("/bucket/key") == 403
+        deadline = time.monotonic() + 10
+        while '"client": "192.0.2.1"' not in node.log_path.read_text():
+            assert time.monotonic() < deadline
+            time.sleep(0.05)
+        assert node.log_path.read_text().count("s3.request.done") == 1
 
 
 def test_default_boto3_waits_seconds_for_a_starting_node(tmp_path, monkeypatch):

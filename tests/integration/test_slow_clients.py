@@ -34,7 +34,7 @@ def site(request, tmp_path_factory):
 @pytest.fixture
 def client(site, monkeypatch):
     monkeypatch.setattr("sos.s3.delivery.BODY_IDLE_S_MAX", IDLE_S)
-    monkeypatch.setattr("sos.s3.delivery._STEPS_MAX", 2)
+    monkeypatch.setattr("sos.s3.delivery._STEPS_MAX", 3)
     monkeypatch.setattr("sos.s3.request_body.BODY_IDLE_S_MAX", 2 * IDLE_S)
     monkeypatch.setattr("sos.s3.request_body.CLIENT_SLOW_S_MAX", IDLE_S)
     monkeypatch.setattr("sos.s3.request_body._GATHER_S_MAX", IDLE_S / 4)
@@ -48,17 +48,16 @@ def client(site, monkeypatch):
 
 def test_slow_steady_download_is_completed(client):
     client.send(client.build("GET", "/slow/big")[0])
-    stream = client.connect().makefile("rb")
-    while stream.readline() != b"\r\n":
-        pass
-    received = len(stream.read(2 * MIB))  # then the kernel holds megabytes for this client
+    with client.connect().makefile("rb") as stream:
+        while stream.readline().strip():
+            pass
+        received = len(stream.read(2 * MIB))  # then the kernel holds megabytes for this client
 
-    for _ in range(40):
-        received += len(stream.read(16 * KIB))
-        time.sleep(IDLE_S / 8)
+        for _ in range(64):
+            received += len(stream.read(16 * KIB))
+            time.sleep(IDLE_S / 8)
 
-    assert received + len(stream.read(SIZE - received)) == SIZE
-    stream.close()
+        assert received + len(stream.read(SIZE - received)) == SIZE
 
 
 @pytest.mark.parametrize("read_bytes", [1, 2 * MIB])
