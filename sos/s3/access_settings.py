@@ -10,8 +10,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final, NamedTuple
 
-from sos.s3.errors import AccessControlListNotSupported, AccessDenied, MalformedXML
-from sos.s3.xml import document, element, local_name, parse_document
+from sos.s3.errors import AccessControlListNotSupported, AccessDenied
+from sos.s3.xml import child_texts, document, element, parse_document
 
 REMOVED: Final = b""
 
@@ -86,16 +86,8 @@ def block_of(stored: bytes | None) -> PublicAccessBlock:
 # --- documents ------------------------------------------------------------------------------------
 def parse_ownership(data: bytes) -> bytes:
     """What ``OwnershipControls`` ask for, as it is stored. Raises: MalformedXML."""
-    found = [
-        (child.text or "").strip()
-        for rule in parse_document(data, "OwnershipControls")
-        if local_name(rule) == "Rule"
-        for child in rule
-        if local_name(child) == "ObjectOwnership"
-    ]
-    if len(found) != 1 or found[0] not in {each.value for each in Ownership}:
-        raise MalformedXML()
-    return found[0].encode()
+    (rule,) = parse_document(data, "OwnershipControls")
+    return child_texts(rule)["ObjectOwnership"].encode()
 
 
 def render_ownership(stored: bytes) -> bytes:
@@ -110,13 +102,8 @@ def parse_block(data: bytes) -> bytes:
 
     Raises: MalformedXML.
     """
-    given = {}
-    for child in parse_document(data, "PublicAccessBlockConfiguration"):
-        name, text = local_name(child), (child.text or "").strip().lower()
-        if name not in _FLAGS or name in given or text not in ("true", "false"):
-            raise MalformedXML()
-        given[name] = text == "true"
-    return b"".join([b"1" if given.get(name) else b"0" for name in _FLAGS])
+    given = child_texts(parse_document(data, "PublicAccessBlockConfiguration"))
+    return b"".join(b"1" if given.get(name) == "true" else b"0" for name in _FLAGS)
 
 
 def render_block(stored: bytes) -> bytes:

@@ -22,7 +22,15 @@ from sos.s3.errors import (
     MalformedXML,
     MethodNotAllowed,
 )
-from sos.s3.xml import XmlNode, document, element, local_name, parse_document, render_owner
+from sos.s3.xml import (
+    XmlNode,
+    child_texts,
+    document,
+    element,
+    local_name,
+    parse_document,
+    render_owner,
+)
 
 PRIVATE: Final = "private"
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
@@ -252,39 +260,26 @@ def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> s
         top = parse_document(data, "AccessControlPolicy")
     except MalformedXML as error:
         raise MalformedACLError(message=error.message) from error
-    listed = [node for node in top if local_name(node) == "AccessControlList"]
-    owners = [
-        (child.text or "").strip()
-        for node in top
-        if local_name(node) == "Owner"
-        for child in node
-        if local_name(child) == "ID"
-    ]
-    if len(listed) != 1 or len(owners) != 1 or len(listed[0]) > _GRANTS_MAX:
-        raise MalformedACLError
-    if owners[0] != owner_id:
+    parts = {local_name(node): node for node in top}
+    listed = parts["AccessControlList"]
+    if len(listed) > _GRANTS_MAX:
+        raise MalformedACLError(message=f"An ACL has at most {_GRANTS_MAX} grants")
+    if child_texts(parts["Owner"])["ID"] != owner_id:
         raise AccessDenied(
             message="Access Denied: an ACL cannot change the owner. Send the Owner that"
             " GetBucketAcl or GetObjectAcl returns."
         )
-    grants = [_parse_grant(node) for node in listed[0]]
+    grants = [_parse_grant(node) for node in listed]
     return simplified(_stored(grants), owner_id=owner_id, bucket_owner_id=bucket_owner_id)
 
 
 def _parse_grant(node: XmlNode) -> Grant:
     fields = {local_name(child): child for child in node}
-    grantee, permission = fields.get("Grantee"), fields.get("Permission")
-    if local_name(node) != "Grant" or grantee is None or permission is None:
-        raise MalformedACLError
-    try:
-        granted = Permission((permission.text or "").strip())
-    except ValueError as error:
-        raise MalformedACLError from error
-    return Grant(_parse_grantee(grantee), granted)
+    return Grant(_parse_grantee(fields["Grantee"]), Permission(fields["Permission"].text))
 
 
 def _parse_grantee(node: XmlNode) -> str:
-    names = {local_name(child): (child.text or "").strip() for child in node}
+    names = child_texts(node)
     kind = node.get(_TYPE)
     if "EmailAddress" in names:
         raise _by_email()

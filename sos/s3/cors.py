@@ -50,9 +50,9 @@ class CorsRule:
 def parse_cors(data: bytes) -> tuple[CorsRule, ...]:
     """The rules of a ``CORSConfiguration``. Raises: MalformedXML, InvalidRequest."""
     nodes = parse_document(data, "CORSConfiguration")
-    rules = tuple(_parse_rule(node) for node in nodes if local_name(node) == "CORSRule")
-    if not 1 <= len(rules) <= RULES_MAX:
-        raise MalformedXML()
+    rules = tuple(map(_parse_rule, nodes))
+    if len(rules) > RULES_MAX:
+        raise MalformedXML(message=f"A CORS configuration has at most {RULES_MAX} rules.")
     return rules
 
 
@@ -60,9 +60,7 @@ def _parse_rule(node: XmlNode) -> CorsRule:
     found: dict[str, list[str]] = {}
     for child in node:
         found.setdefault(local_name(child), []).append((child.text or "").strip())
-    origins, methods = found.get("AllowedOrigin", []), found.get("AllowedMethod", [])
-    if not origins or not methods:
-        raise MalformedXML()
+    origins, methods = found["AllowedOrigin"], found["AllowedMethod"]
     for method in methods:
         if method not in _METHODS:
             raise InvalidRequest(
@@ -89,17 +87,9 @@ def _parse_rule(node: XmlNode) -> CorsRule:
         methods=tuple(methods),
         headers=tuple(headers),
         exposed=tuple(found.get("ExposeHeader", [])),
-        max_age_s=_parse_age(found.get("MaxAgeSeconds")),
+        max_age_s=int(found["MaxAgeSeconds"][0]) if "MaxAgeSeconds" in found else None,
         name=name,
     )
-
-
-def _parse_age(texts: list[str] | None) -> int | None:
-    if texts is None:
-        return None
-    if not texts[0].isascii() or not texts[0].isdigit() or len(texts[0]) > 9:
-        raise MalformedXML()
-    return int(texts[0])
 
 
 def render_cors(rules: Sequence[CorsRule]) -> bytes:

@@ -11,7 +11,6 @@ from sos.catalog.model import BucketSetting
 from sos.s3.access_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
 from sos.s3.acl import OF_BUCKET_OWNER, is_public
 from sos.s3.errors import (
-    FeatureNotImplemented,
     IllegalLocationConstraintException,
     InvalidBucketAclWithBlockPublicAccessError,
     InvalidBucketAclWithObjectOwnership,
@@ -28,7 +27,6 @@ _NEEDS_OWNERSHIP: Final = (
     f"{InvalidBucketAclWithObjectOwnership.default_message}."
     " Send x-amz-object-ownership: ObjectWriter."
 )
-_DIRECTORY_BUCKETS: Final = frozenset({"Location", "Bucket"})
 
 
 class BucketConfiguration(NamedTuple):
@@ -49,8 +47,6 @@ def parse_create_bucket(data: bytes) -> BucketConfiguration:
             found = found._replace(constraint=(child.text or "").strip())
         elif name == "Tags":
             found = found._replace(tags=parse_tag_nodes(child, BUCKET_TAGS_MAX))
-        elif name in _DIRECTORY_BUCKETS:
-            raise FeatureNotImplemented(name, "CreateBucketConfiguration")
     return found
 
 

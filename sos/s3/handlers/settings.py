@@ -58,6 +58,7 @@ from sos.s3.lifecycle import (
 )
 from sos.s3.locks import parse_lock_configuration, render_lock_configuration
 from sos.s3.policy import parse_bucket_policy
+from sos.s3.policy_text import normalize_policy
 from sos.s3.tagging import BUCKET_TAGS_MAX, pack_tags, parse_tagging, render_tagging, unpack_tags
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ class _Form:
     ``check``: what a bucket's other settings must allow of it, given the stored bytes.
     """
 
-    to_stored: Callable[[bytes, str], bytes]  # from the document and the name of the bucket
+    to_stored: Callable[[bytes, str, bool], bytes]  # (document, bucket name, minio_compat)
     to_document: Callable[[bytes], bytes]
     missing: type[S3Error]
     put_status: int
@@ -104,12 +105,6 @@ class _Form:
     removed: bytes | None = None
     check: Callable[[bytes, str], Check] | None = None
     content_type: str = "application/xml"
-
-
-def _checked_policy(data: bytes, bucket: str) -> bytes:
-    """The text of a policy as it was sent, once it is known that all of it can be evaluated."""
-    parse_bucket_policy(data, bucket)
-    return data
 
 
 def _may_be_public(policy: bytes, bucket: str) -> Check:
@@ -139,19 +134,19 @@ def _needs_no_acl(stored: bytes, _: str) -> Check:
 
 _FORMS: Final = {
     BucketSetting.TAGGING: _Form(
-        to_stored=lambda data, _: pack_tags(parse_tagging(data, BUCKET_TAGS_MAX)),
+        to_stored=lambda data, *_: pack_tags(parse_tagging(data, BUCKET_TAGS_MAX)),
         to_document=lambda stored: render_tagging(unpack_tags(stored)),
         missing=NoSuchTagSet,
         put_status=204,
     ),
     BucketSetting.CORS: _Form(
-        to_stored=lambda data, _: pack_cors(parse_cors(data)),
+        to_stored=lambda data, *_: pack_cors(parse_cors(data)),
         to_document=lambda stored: render_cors(unpack_cors(stored)),
         missing=NoSuchCORSConfiguration,
         put_status=200,
     ),
     BucketSetting.LIFECYCLE: _Form(
-        to_stored=lambda data, _: pack_rules(parse_lifecycle(data)),
+        to_stored=lambda data, _, minio: pack_rules(parse_lifecycle(data, minio_compat=minio)),
         to_document=lambda stored: render_lifecycle(unpack_rules(stored)),
         missing=NoSuchLifecycleConfiguration,
         put_status=200,
@@ -159,7 +154,7 @@ _FORMS: Final = {
         headers=((MINIMUM_HEADER, MINIMUM),),
     ),
     BucketSetting.POLICY: _Form(
-        to_stored=_checked_policy,
+        to_stored=lambda data, bucket, minio: normalize_policy(data, bucket, minio_compat=minio),
         to_document=lambda stored: stored,
         missing=NoSuchBucketPolicy,
         put_status=204,
@@ -167,7 +162,7 @@ _FORMS: Final = {
         content_type="application/json",
     ),
     BucketSetting.OWNERSHIP: _Form(
-        to_stored=lambda data, _: parse_ownership(data),
+        to_stored=lambda data, *_: parse_ownership(data),
         to_document=render_ownership,
         missing=OwnershipControlsNotFoundError,
         put_status=200,
@@ -176,7 +171,7 @@ _FORMS: Final = {
         check=_needs_no_acl,
     ),
     BucketSetting.PUBLIC_ACCESS_BLOCK: _Form(
-        to_stored=lambda data, _: parse_block(data),
+        to_stored=lambda data, *_: parse_block(data),
         to_document=render_block,
         missing=NoSuchPublicAccessBlockConfiguration,
         put_status=200,
@@ -184,7 +179,7 @@ _FORMS: Final = {
         removed=REMOVED,
     ),
     BucketSetting.OBJECT_LOCK: _Form(
-        to_stored=lambda data, _: pack_retention(parse_lock_configuration(data)),
+        to_stored=lambda data, *_: pack_retention(parse_lock_configuration(data)),
         to_document=lambda stored: render_lock_configuration(unpack_retention(stored)),
         missing=ObjectLockConfigurationNotFoundError,
         put_status=200,
@@ -223,7 +218,8 @@ class SettingHandlers:
         form.check_headers(exchange.head.headers)
         await self._owners.admit(exchange, operation)
         bucket = operation.bucket
-        document = form.to_stored(await read_document(exchange, operation.body), bucket)
+        data = await read_document(exchange, operation.body)
+        document = form.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             await self._check_principals(exchange, bucket, document)
         if form.check is not None:
