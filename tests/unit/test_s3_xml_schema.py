@@ -296,3 +296,17 @@ def test_declared_single_byte_encoding_is_used():
 
 def test_truncated_utf16_names_the_cause():
     assert "UTF-16" in refusal(parse_delete, codecs.BOM_UTF16_LE + b"<\0D").message
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-32"])
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (f"<Delete>{OBJECT * 7000}</Delete>", "more than 24000 tags"),
+        ("<Delete" + ' a=""' * 25_000 + "/>", "more than 24000 tags or attributes"),
+        (f"<!DOCTYPE Delete><Delete>{OBJECT}</Delete>", "a DOCTYPE is not allowed"),
+    ],
+    ids=["tags", "attributes", "doctype"],
+)
+def test_limits_hold_before_parsing_in_every_encoding(encoding, text, problem):
+    assert problem in refusal(parse_delete, text.encode(encoding)).message
