@@ -124,9 +124,7 @@ def open_token(secret: bytes, token: str) -> ListPosition:
     return ListPosition(body[1:].decode(), is_inside=body.startswith(_INSIDE_VERSION))
 
 
-def list_position(
-    secret: bytes, *, token: str | None, start_after: str | None
-) -> ListPosition:
+def list_position(secret: bytes, *, token: str | None, start_after: str | None) -> ListPosition:
     """Where a ListObjectsV2 page begins: the token beats ``start-after``. Raises: InvalidArgument."""
     if not token:
         return ListPosition(start_after or "")
