@@ -436,7 +436,7 @@ BOMBS = {
     + b"/>",
     "one key too many": _objects(DELETE_KEYS_MAX + 1),
     "no key": b"<Delete><Object></Object></Delete>",
-    "a claim of another encoding": b'<?xml version="1.0" encoding="UTF-16"?>' + _objects(1),
+    "an unsupported encoding": b'<?xml version="1.0" encoding="Shift_JIS"?>' + _objects(1),
     "bytes of no encoding": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
     "unclosed": b"<Delete><Object>",
     "nothing": b"",
