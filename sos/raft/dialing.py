@@ -118,6 +118,8 @@ class Dialer:
         await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
         if not connection.settled.done():
             connection.close(Ended(f"it does not answer the handshake within {PEER_DEAD_S:g} s"))
+        if connection.has_untried_key:
+            return await self._attempt()  # no back-off: a peer with a wrong key exits soon
         return None if connection.was_opened else connection.ended
 
 
