@@ -31,6 +31,7 @@ from sos.s3.proxies import TrustedProxies
 from sos.s3.refusals import unavailable_error
 from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
 from sos.s3.request_log import RequestRecord
+from sos.s3.retries import attempt_number
 from sos.s3.sending import AnswerSender
 from sos.s3.target import Kind, host_bucket, may_name_bucket, parse_target
 from sos.s3.wire import render_head
@@ -196,7 +197,7 @@ class S3App:
             refusal = error
         except Unavailable as error:
             log.debug("s3.request.unavailable", reason=str(error))
-            refusal = unavailable_error(error)
+            refusal = unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
         except NotAllowed as error:
             refusal = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
         except OutcomeUnknown as error:
