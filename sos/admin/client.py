@@ -7,8 +7,8 @@ import json
 import secrets
 import socket
 import threading
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -23,8 +23,16 @@ _WORDS_CHARS_MAX: Final = 400
 _RIGHT_ADDRESS: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
 
 
+# Provides the secret that signs one request, given the node's challenge.
+SecretSource = Callable[[str], AbstractContextManager[str]]
+
+
 class AdminUnreachable(SosError):
     """No answer from the admin listener."""
+
+
+class AnswerLost(AdminUnreachable):
+    """A signed request was sent and not answered, so the node may have carried it out."""
 
 
 class WaitsForRoom(AdminUnreachable):
@@ -69,21 +77,38 @@ def ask(
 ) -> AdminAnswer:
     """One request; with ``root_secret_key`` a proved one (``proof``). Raises: AdminUnreachable, AdminRefused."""
     payload = b"" if body is None else json.dumps(body).encode()
+    if root_secret_key is not None:
+        source = fixed_secret(root_secret_key)
+        return ask_signed(address, method, path, payload, source, timeout_s=timeout_s)
     with closing(_Connection(address, timeout_s)) as connection:
-        if root_secret_key is None:
-            return _answer(*connection.ask(method, path, payload, {}))
-        proof = Proof.of(
-            root_secret_key,
-            challenge=connection.challenge(),
-            nonce=secrets.token_hex(RANDOM_BYTES),
-            method=method,
-            path=path,
-            body=payload,
-        )
-        try:
-            status, text = connection.ask(method, path, payload, proof.headers)
-        except AdminUnreachable as error:
-            raise AdminUnreachable(f"{error}; it may have done what was asked") from error
+        return _answer(*connection.ask(method, path, payload, {}))
+
+
+def fixed_secret(secret: str) -> SecretSource:
+    """A source that provides ``secret`` for every challenge."""
+    return lambda _: nullcontext(secret)
+
+
+def ask_signed(
+    address: Address,
+    method: str,
+    path: str,
+    payload: bytes,
+    source: SecretSource,
+    *,
+    timeout_s: float = ANSWER_S_MAX,
+) -> AdminAnswer:
+    """Send one signed request. Raises: AdminUnreachable, AdminRefused, and what ``source`` raises."""
+    with closing(_Connection(address, timeout_s)) as connection:
+        challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
+        with source(challenge) as secret:
+            proof = Proof.of(
+                secret, challenge=challenge, nonce=nonce, method=method, path=path, body=payload
+            )
+            try:
+                status, text = connection.ask(method, path, payload, proof.headers)
+            except AdminUnreachable as error:
+                raise AnswerLost(f"{error}; it may have done what was asked") from error
     opened = proof.unseal(text) if status == 200 else text
     if opened is None:
         raise AdminRefused(

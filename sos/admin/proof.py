@@ -13,6 +13,7 @@ import hashlib
 import hmac
 from collections.abc import Mapping
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from sos.cipher import ChaCha20Poly1305, InvalidTag
@@ -51,6 +52,18 @@ class Proof:
             challenge=challenge, nonce=nonce, signature=signature.hex(), answer_key=answer_key
         )
 
+    @classmethod
+    def verified(
+        cls, secret: str, *, method: str, path: str, headers: Mapping[str, str], body: bytes
+    ) -> Proof | None:
+        """The request's proof, if ``secret`` signed it. ``headers``: ASCII, lower-case names."""
+        challenge, nonce = headers.get(CHALLENGE_HEADER, ""), headers.get(_NONCE_HEADER, "")
+        proof = cls.of(
+            secret, challenge=challenge, nonce=nonce, method=method, path=path, body=body
+        )
+        is_signed = hmac.compare_digest(proof.signature, headers.get(SIGNATURE_HEADER, ""))
+        return proof if is_signed else None
+
     @property
     def headers(self) -> dict[str, str]:
         """What the request carries."""
@@ -86,15 +99,12 @@ class Challenges:
         self._good_until_s[challenge] = self._clock.monotonic() + _GOOD_S
         return challenge
 
-    def proof_of(
-        self, secret: str, *, method: str, path: str, headers: Mapping[str, str], body: bytes
-    ) -> Proof | None:
-        """What a request proves, which uses its challenge up; None: nothing. ``headers``: ASCII, names in lower case."""
-        challenge, nonce = headers.get(CHALLENGE_HEADER, ""), headers.get(_NONCE_HEADER, "")
-        proof = Proof.of(
-            secret, challenge=challenge, nonce=nonce, method=method, path=path, body=body
-        )
-        if not hmac.compare_digest(proof.signature, headers.get(SIGNATURE_HEADER, "")):
-            return None
-        until_s = self._good_until_s.pop(challenge, None)
-        return proof if until_s is not None and self._clock.monotonic() <= until_s else None
+    def is_open(self, challenge: str) -> bool:
+        """Whether this node issued ``challenge``, and it is neither used nor expired."""
+        return self._clock.monotonic() <= self._good_until_s.get(challenge, -inf)
+
+    def use(self, challenge: str) -> bool:
+        """Use up ``challenge``. False if it was not open."""
+        was_open = self.is_open(challenge)
+        self._good_until_s.pop(challenge, None)
+        return was_open

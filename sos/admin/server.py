@@ -2,7 +2,7 @@
 
 `/healthz`, `/readyz`, `/status`, `/metrics` and `GET /scrub` name no key and no object, and need no proof; the listener is on
 loopback unless a person says otherwise. `POST /scrub`, `POST /member`, `/damaged`, `/keys` and `/accounts` need the root secret
-key (``proof``).
+key (``authentication``), and are logged (``audit``).
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from __future__ import annotations
 import json
 import re
 import socket
+from collections.abc import Awaitable
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NoReturn, Protocol
 
+from sos.admin.audit import AuditLog
+from sos.admin.authentication import ROTATE_ROOT_PATH, Authenticator, Caller, Forbidden, RootSource
 from sos.admin.http import HttpServer, Request, Response
-from sos.admin.proof import CHALLENGE_HEADER, CHALLENGE_PATH, SIGNATURE_HEADER, Challenges
+from sos.admin.proof import CHALLENGE_PATH, Challenges
 from sos.clock import Clock, IdSource
 from sos.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
 _NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
-_NOT_PROVED: Final = "not signed with the root secret key, or its challenge is used up"
-_OLDER_CLIENT: Final = (
-    "this `sos` is of an older release than the node: use the one that the node runs"
-)
+ACCESS_LEVELS: Final = ("read", "write", "admin")
 _OBJECTS: Final = "damaged_objects"
 _SAME_FOR_ALL: Final = ("/readyz", "/status", "/metrics", "/scrub")
 _SEALED_TYPE: Final = "application/octet-stream"
@@ -39,6 +39,7 @@ class KeyRow:
     enabled: bool
     name: str = ""
     read_only: bool = False
+    objects_only: bool = False
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     account: str = ROOT_ACCOUNT  # by name
@@ -59,12 +60,13 @@ class KeyLimits:
 
     name: str = ""
     read_only: bool = False
+    objects_only: bool = False
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     account: str = ROOT_ACCOUNT
 
 
-class Keys(Protocol):
+class Keys(RootSource, Protocol):
     """Accounts and access keys through the log. Raises: Unavailable, OutcomeUnknown."""
 
     async def list_accounts(self, after: str) -> list[AccountRow]:
@@ -82,6 +84,9 @@ class Keys(Protocol):
     async def rotate(self, access_key: str) -> tuple[str, str] | None:
         """A new key with the limits of an old one, which stays. None: no such key, or a root key."""
 
+    async def rotate_root(self, replaces: str) -> tuple[str, str] | None:
+        """Replace the root key ``replaces`` by a new pair. None: another rotation came first."""
+
     async def revoke(self, access_key: str) -> bool: ...
 
 
@@ -98,10 +103,8 @@ class AdminHandler(Protocol):
 
     async def scrape(self) -> bytes: ...
 
-    def root_secret_key(self) -> str | None:
+    def access_keys(self) -> Keys | None:
         """None until the node belongs to a cluster."""
-
-    def access_keys(self) -> Keys | None: ...
 
     def scrub_states(self) -> list[dict[str, Any]]:
         """How the scrub of each member goes; empty until the node belongs to a cluster."""
@@ -109,10 +112,10 @@ class AdminHandler(Protocol):
     def taken_out(self) -> list[str]:
         """Incarnations that are no members any more because a person said so."""
 
-    async def change_members(self, document: object) -> dict[str, Any] | None:
+    async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
         """Where a change of the members is; asking is what keeps it going. None until the node belongs to a cluster.
 
-        Raises: ValueError with one line on what is wrong.
+        ``access_key``: the root key that signed. Raises: ValueError with one line on what is wrong.
         """
 
     def start_scrub(self, request: str | None) -> str | None:
@@ -126,10 +129,21 @@ class AdminServer:
     """Serves the routes on an inherited socket."""
 
     def __init__(
-        self, handler: AdminHandler, *, listener: socket.socket, clock: Clock, ids: IdSource
+        self,
+        handler: AdminHandler,
+        *,
+        listener: socket.socket,
+        clock: Clock,
+        ids: IdSource,
+        cluster_key: str,
+        directory: str,
     ) -> None:
         self._handler = handler
         self._challenges = Challenges(clock, ids)
+        self._authenticator = Authenticator(
+            self._challenges, cluster_key=cluster_key, directory=directory
+        )
+        self._audit = AuditLog(clock)
         self._server = HttpServer(
             self._serve, listener=listener, at_once=("/healthz",), shared=_SAME_FOR_ALL
         )
@@ -141,8 +155,12 @@ class AdminServer:
         await self._server.close()
 
     async def _serve(self, request: Request) -> Response:
+        return await self._answer(request, self._route(request))
+
+    async def _answer(self, request: Request, work: Awaitable[Response]) -> Response:
+        """The response of ``work``, or the response to its error."""
         try:
-            return await self._route(request)
+            return await work
         except FatalStop as error:
             self._handler.stop_now(error)
         except _NoCluster:
@@ -184,33 +202,38 @@ class AdminServer:
 
     async def _proved(self, request: Request) -> Response:
         """Raises: _NoCluster: this node starts, perhaps without its data, and cannot tell yet."""
-        secret, headers = self._handler.root_secret_key(), request.headers
-        if secret is None:
+        keys = self._handler.access_keys()
+        if keys is None:
             raise _NoCluster
-        proof = self._challenges.proof_of(
-            secret, method=request.method, path=request.path, headers=headers, body=request.body
-        )
-        if proof is None:
-            is_older = SIGNATURE_HEADER in headers and CHALLENGE_HEADER not in headers
-            return _json(403, {"error": _OLDER_CLIENT if is_older else _NOT_PROVED})
         try:
-            response = await self._carry_out(request, _document(request.body))
-        except ValueError as error:
-            return _json(400, {"error": str(error)})
+            caller = await self._authenticator.authenticate(request, keys)
+        except Forbidden as error:
+            self._audit.refusal(request, status=403, why=str(error), access_key=error.access_key)
+            return _json(403, {"error": str(error)})
+        except Unavailable as error:
+            self._audit.refusal(request, status=503, why=str(error))
+            raise
+        response = await self._answer(request, self._carry_out(request, keys, caller))
+        self._audit.action(request, caller, response)
         if response.status != 200:
             return response
-        return Response(status=200, body=proof.seal(response.body), content_type=_SEALED_TYPE)
+        sealed = caller.proof.seal(response.body)
+        return Response(status=200, body=sealed, content_type=_SEALED_TYPE)
 
-    async def _carry_out(self, request: Request, document: dict[str, Any]) -> Response:
-        """Raises: ValueError with one line on what is wrong."""
-        if request.path == "/scrub":
-            return self._start_scrub(_scrub_request(document))
-        if (request.method, request.path) == ("GET", "/damaged"):
-            rows = self._handler.scrub_states()
-            return _json(200, {row["name"]: row.get(_OBJECTS, []) for row in rows})
-        if request.path != "/member":
-            return await self._keys((request.method, request.path), document)
-        answer = await self._handler.change_members(document)
+    async def _carry_out(self, request: Request, keys: Keys, caller: Caller) -> Response:
+        route = (request.method, request.path)
+        try:
+            document = _document(request.body)
+            if request.path == "/scrub":
+                return self._start_scrub(_scrub_request(document))
+            if route == ("GET", "/damaged"):
+                rows = self._handler.scrub_states()
+                return _json(200, {row["name"]: row.get(_OBJECTS, []) for row in rows})
+            if request.path != "/member":
+                return await self._keys(keys, caller, route, document)
+            answer = await self._handler.change_members(document, caller.access_key)
+        except ValueError as error:
+            return _json(400, {"error": str(error)})
         if answer is None:
             raise _NoCluster
         return _json(200, answer)
@@ -221,10 +244,9 @@ class AdminServer:
             raise Unavailable("the cluster is not formed yet")
         return _json(200, {"request": started})
 
-    async def _keys(self, route: tuple[str, str], document: dict[str, Any]) -> Response:
-        keys = self._handler.access_keys()
-        if keys is None:
-            raise Unavailable("the cluster is not formed yet")
+    async def _keys(
+        self, keys: Keys, caller: Caller, route: tuple[str, str], document: dict[str, Any]
+    ) -> Response:
         if route == ("GET", "/accounts"):
             rows = await keys.list_accounts(_after(document))
             return _json(200, {"accounts": [asdict(row) for row in rows]})
@@ -238,6 +260,8 @@ class AdminServer:
             return _json(200, {"access_key": access, "secret_key": secret})
         if route == ("POST", "/keys/rotate"):
             return await self._rotate(keys, _access_key(document))
+        if route == ("POST", ROTATE_ROOT_PATH):
+            return await self._rotate_root(keys, caller, document)
         if route == ("POST", "/keys/revoke"):
             return await self._revoke(keys, _access_key(document))
         return _json(404, {"error": "no such route"})
@@ -245,13 +269,26 @@ class AdminServer:
     async def _rotate(self, keys: Keys, access_key: str) -> Response:
         made = await keys.rotate(access_key)
         if made is None:
-            return _json(404, {"error": f"no such access key that can be rotated: {access_key}"})
+            error = f"no such access key that can be rotated: {access_key}"
+            if access_key == keys.root_key().access_key:
+                error += " is the root key; `sos key rotate-root` replaces it"
+            return _json(404, {"error": error})
+        return _json(200, {"access_key": made[0], "secret_key": made[1]})
+
+    async def _rotate_root(self, keys: Keys, caller: Caller, document: dict[str, Any]) -> Response:
+        """Raises: ValueError with one line on what is wrong."""
+        if document:
+            raise ValueError(f"unknown: {', '.join(sorted(document))}")
+        made = await keys.rotate_root(caller.access_key or keys.root_key().access_key)
+        if made is None:
+            return _json(409, {"error": "another rotation of the root key came first"})
         return _json(200, {"access_key": made[0], "secret_key": made[1]})
 
     async def _revoke(self, keys: Keys, access_key: str) -> Response:
         if not await keys.revoke(access_key):
             return _json(404, {"error": f"no such access key: {access_key}"})
-        return _json(200, {"access_key": access_key})
+        is_root = access_key == keys.root_key().access_key
+        return _json(200, {"access_key": access_key, "root": is_root})
 
 
 _ID_BYTES_MAX: Final = 256  # within what the catalog can search for
@@ -270,6 +307,8 @@ def _without_objects(scrub: dict[str, Any]) -> dict[str, Any]:
 def _shown(row: KeyRow) -> dict[str, Any]:
     """As scripts have always read it; the account only where there is another than the root one."""
     shown = asdict(row)
+    del shown["objects_only"]
+    shown["access"] = "read" if row.read_only else "write" if row.objects_only else "admin"
     if row.account == ROOT_ACCOUNT:
         del shown["account"]
     return shown
@@ -313,7 +352,7 @@ def _after(document: dict[str, Any]) -> str:
 
 def _limits(document: dict[str, Any]) -> KeyLimits:
     """Raises: ValueError with one line on what is wrong."""
-    known = {"name", "read_only", "buckets", "prefixes", "account"}
+    known = {"name", "access", "read_only", "buckets", "prefixes", "account"}
     if unknown := sorted(document.keys() - known):
         raise ValueError(f"unknown: {', '.join(unknown)}")
     name, read_only = document.get("name", ""), document.get("read_only", False)
@@ -321,12 +360,18 @@ def _limits(document: dict[str, Any]) -> KeyLimits:
         raise ValueError(f"a name has at most {_NAME_CHARS_MAX} printable characters")
     if not isinstance(read_only, bool):
         raise ValueError("read_only is true or false")
+    access = document.get("access", "read" if read_only else "admin")
+    if access not in ACCESS_LEVELS:
+        raise ValueError("access is read, write or admin")
+    if "read_only" in document and read_only != (access == "read"):
+        raise ValueError(f"read_only contradicts access {access}: give only access")
     account = document.get("account", ROOT_ACCOUNT)
     if not isinstance(account, str):
         raise ValueError("account is a name")
     return KeyLimits(
         name=name,
-        read_only=read_only,
+        read_only=access == "read",
+        objects_only=access == "write",
         buckets=_texts(document, "buckets"),
         prefixes=_texts(document, "prefixes"),
         account=account,

@@ -8,9 +8,11 @@ from typing import Any
 import click
 from rich.cells import cell_len, set_cell_size
 
-from sos.admin.client import ask_document, for_terminal
+from sos.admin.client import AdminRefused, ask_document, for_terminal
+from sos.admin.server import ACCESS_LEVELS
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import admin_option, fail
+from sos.cli.root_rotation import rotate_root_key
 from sos.config import Address
 from sos.errors import SosError
 from sos.s3.target import is_bucket_name
@@ -28,6 +30,8 @@ def key() -> None:
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key, without secrets."""
     rows = ask_all(admin, data, "keys", by="access_key")
+    for row in rows:  # a node of release 0.2.0 reports only read_only
+        row.setdefault("access", "read" if row.get("read_only") else "admin")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
@@ -54,7 +58,12 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
 @click.option(
     "--prefix", "prefixes", multiple=True, help="only keys that start so (may be repeated)"
 )
-@click.option("--read-only", is_flag=True, help="no writes, no deletes")
+@click.option(
+    "--access",
+    type=click.Choice(ACCESS_LEVELS, case_sensitive=False),
+    help="read; write: also change objects; admin (default): also manage the key's buckets",
+)
+@click.option("--read-only", is_flag=True, help="the same as --access read")
 @click.option("--json", "as_json", is_flag=True, help="one JSON object")
 def create(
     admin: Address,
@@ -63,6 +72,7 @@ def create(
     account: str,
     buckets: tuple[str, ...],
     prefixes: tuple[str, ...],
+    access: str | None,
     read_only: bool,
     as_json: bool,
 ) -> None:
@@ -70,16 +80,24 @@ def create(
     for bucket in buckets:
         if not is_bucket_name(bucket):
             raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
+    if read_only and access not in (None, "read"):
+        raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     limits = {
         "name": name,
         "account": account,
         "buckets": buckets,
         "prefixes": prefixes,
-        "read_only": read_only,
+        # A node of release 0.2.0 knows read_only, and refuses a request that has an access field.
+        "read_only": read_only or access == "read",
+        "access": access if access == "write" else None,
     }
-    _show_new(
-        ask_node(admin, data, "POST", "/keys", {k: v for k, v in limits.items() if v}), as_json
-    )
+    try:
+        made = ask_node(admin, data, "POST", "/keys", {k: v for k, v in limits.items() if v})
+    except AdminRefused as error:
+        if str(error).endswith("unknown: access"):
+            fail(f"the node at {admin} is too old for --access write: upgrade every member first")
+        raise
+    _show_new(made, as_json)
 
 
 @key.command()
@@ -101,9 +119,29 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
             )
 
 
+@key.command("rotate-root")
+@admin_option
+@data_option
+@click.option(
+    "--cluster-key-file",
+    metavar="FILE",
+    envvar="SOS_CLUSTER_KEY_FILE",
+    help="file with the cluster key (or set SOS_CLUSTER_KEY)",
+)
+@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+def rotate_root(
+    admin: Address, data: str | None, cluster_key_file: str | None, as_json: bool
+) -> None:
+    """Replace the root key and print the new one; the old one stops working at once.
+
+    If the root key is revoked or lost, give the cluster key, or --data of the node at --admin.
+    """
+    _show_new(rotate_root_key(admin, data, cluster_key_file), as_json)
+
+
 def _may(row: dict[str, Any]) -> str:
     """What a key may do, in a few words."""
-    words = ["read" if row.get("read_only") else "read, write"]
+    words = [row["access"]]
     if buckets := row.get("buckets"):
         words.append(f"in {', '.join(buckets)}")
     if prefixes := row.get("prefixes"):
@@ -124,8 +162,14 @@ def _show_new(body: dict[str, Any], as_json: bool) -> None:
 @click.argument("access_key")
 def revoke(admin: Address, data: str | None, access_key: str) -> None:
     """Make ACCESS_KEY invalid on every node, at once."""
-    ask_node(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
+    answer = ask_node(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")
+    if answer.get("root"):
+        click.echo(
+            "sos: that was the root key, which admin commands need: `sos key rotate-root` makes a "
+            "new one, with --data DIR of the node or with the cluster key",
+            err=True,
+        )
 
 
 def ask_all(admin: Address, data: str | None, what: str, *, by: str) -> list[dict[str, Any]]:

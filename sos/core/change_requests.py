@@ -26,6 +26,11 @@ _NO_LEADER: Final = ChangeAnswer(
     reason="no leader that a majority follows answers: start the members that `sos status` shows as not reachable, "
     "and make room on those that are full",
 )
+_REVOKED: Final = ChangeAnswer(
+    state=ChangeState.REFUSED,
+    reason="the root key that signed this request is revoked: use the current one, or make a new "
+    "one with `sos key rotate-root`",
+)
 
 
 class Raft(Protocol):
@@ -74,12 +79,17 @@ class ChangeRequests:
         self._who_answers = who_answers
         self._waiting: dict[int, Answered] = {}
         self._count = 0
+        # Asked on the leader: the node that took the request may not know of a revocation.
+        self.is_valid_root: Callable[[str], bool] = lambda _: True
 
-    async def ask(self, document: object) -> dict[str, Any]:
-        """What the leader says of a change, as the admin listener tells it. Raises: ValueError."""
+    async def ask(self, document: object, access_key: str = "") -> dict[str, Any]:
+        """What the leader says of a change, as the admin listener tells it. Raises: ValueError.
+
+        ``access_key``: the root key that signed the request.
+        """
         change = parse_change(document)
         answer = self._own_end(change) or await self._nowhere(change)
-        answer = answer or await self._ask_leader(change)
+        answer = answer or await self._ask_leader(change, access_key)
         # It may have come meanwhile, with the end of every link.
         answer = self._own_end(change) or answer
         return {
@@ -138,7 +148,7 @@ class ChangeRequests:
             f"{change.name} again with --listen {change.address}"
         )
 
-    async def _ask_leader(self, change: Change) -> ChangeAnswer:
+    async def _ask_leader(self, change: Change, access_key: str) -> ChangeAnswer:
         if len(self._waiting) >= _WAITING_MAX:
             return _NO_LEADER
         done: asyncio.Future[ChangeAnswer] = asyncio.get_running_loop().create_future()
@@ -150,10 +160,10 @@ class ChangeRequests:
         self._count += 1
         number = self._count
         if self._raft.is_leader:
-            self._decide(change, answered)
+            self._decide(change, access_key, answered)
         else:
             self._waiting[number] = answered
-            request = _encode_request(number, change)
+            request = _encode_request(number, change, access_key)
             leaders = (self._raft.leader, self._told_leader())
             if not any(leader and self._raft.send_app(leader, request) for leader in leaders):
                 answered(_NO_LEADER)
@@ -165,12 +175,14 @@ class ChangeRequests:
         finally:
             self._waiting.pop(number, None)
 
-    def _decide(self, change: Change, answered: Answered) -> None:
+    def _decide(self, change: Change, access_key: str, answered: Answered) -> None:
         """After a barrier: a leader that was cut off knows an old list (protocols.md 3.2)."""
 
         def passed(index: int | None) -> None:
             if index is None or not self._raft.is_leader:
                 answered(_NO_LEADER)
+            elif not self.is_valid_root(access_key):
+                answered(_REVOKED)
             else:
                 answered(self._changes.ask(change, self._situation()))
 
@@ -180,10 +192,12 @@ class ChangeRequests:
     def take(self, peer: NodeId, kind: AppKind, fields: Sequence[Any]) -> None:
         """A request of another node, or the leader's answer to one of ours. Raises: AppRefused."""
         if kind is AppKind.MEMBER_REQUEST:
-            number, change = _check_request(fields)
+            number, change, access_key = _check_request(fields)
             if self._raft.is_leader:
                 self._decide(
-                    change, lambda answer: self._send(peer, _encode_answer(number, answer))
+                    change,
+                    access_key,
+                    lambda answer: self._send(peer, _encode_answer(number, answer)),
                 )
             else:
                 self._send(peer, _encode_answer(number, _NO_LEADER))
@@ -198,20 +212,24 @@ class ChangeRequests:
 
 
 # --- on the wire --------------------------------------------------------------------------------------
-def _encode_request(number: int, change: Change) -> bytes:
+def _encode_request(number: int, change: Change, access_key: str) -> bytes:
     fields = [number, change.action.value, change.name, change.address, change.new]
-    lost = [change.lost] if change.lost else []  # a field that older releases do not know
-    return pack([int(AppKind.MEMBER_REQUEST), *fields, *lost])
+    added = [change.lost, access_key]  # fields that older releases do not know
+    return pack([int(AppKind.MEMBER_REQUEST), *fields, *added])
 
 
-def _check_request(fields: Sequence[Any]) -> tuple[int, Change]:
+def _check_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
     """Raises: AppRefused."""
     known = known_fields(fields, (int, str, str, str, str), "a member change")
     number, action, name, address, new = known
-    lost = fields[len(known)] if len(fields) > len(known) else 0
+    added = fields[len(known) :]
+    lost = added[0] if added else 0
+    access_key = added[1] if len(added) > 1 else ""
+    if not isinstance(access_key, str):
+        raise AppRefused("invalid member change: the access key is not a string")
     document = {"action": action, "name": name, "address": address, "new": new, "lost": lost}
     try:
-        return number, parse_change(document)
+        return number, parse_change(document), access_key
     except BadChange as error:
         raise AppRefused(str(error)) from error
 

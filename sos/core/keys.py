@@ -6,13 +6,15 @@ import hmac
 import re
 
 from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
-from sos.catalog.answers import Rejection
-from sos.catalog.commands import CreateAccessKey, CreateAccount, RevokeAccessKey
+from sos.catalog.answers import Rejection, Result
+from sos.catalog.commands import CreateAccessKey, CreateAccount, RevokeAccessKey, RotateRootKey
 from sos.catalog.model import CANONICAL_ID, AccessKeyId, AccessKeyRecord, AccountId, account_number
 from sos.catalog.views import View
 from sos.clock import Clock, IdSource
 from sos.core.member import Member
-from sos.errors import Unavailable
+from sos.core.root_key import RootKey
+from sos.errors import NotYet, Unavailable
+from sos.raft.founding import rotated_access_key
 
 _SECRET_BYTES = 30
 _PAGE_ROWS = 100  # Raft shares this loop: all of 6,000 keys at once cost an election
@@ -22,10 +24,19 @@ _NUMBER = re.compile("[0-9]{12}")
 class AccessKeys:
     """Lists, creates and revokes access keys. Every answer follows a barrier or a commit."""
 
-    def __init__(self, member: Member, *, ids: IdSource, clock: Clock) -> None:
+    def __init__(self, member: Member, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
         self._member = member
         self._ids = ids
         self._clock = clock
+        self._root_key = root
+
+    def root_key(self) -> AccessKeyRecord:
+        """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
+        return self._root_key.current()
+
+    async def catch_up(self) -> bool:
+        """Wait until the catalog has every acknowledged change. False: no majority answered."""
+        return await self._member.passes_barrier()
 
     async def list_accounts(self, after: str) -> list[AccountRow]:
         """A page, by number; the first one begins with the root account. Raises: Unavailable."""
@@ -84,17 +95,19 @@ class AccessKeys:
     ) -> tuple[str, str]:
         access = AccessKeyId("SOS" + self._ids.random_bytes(8).hex().upper())
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
-        result = await self._member.propose(
+        result = await self._propose(
+            "a key with --access write" if limits.objects_only else "this key",
             CreateAccessKey(
                 access_key=access,
                 secret_key=secret,
                 created_ms=self._clock.wall_ms(),
                 name=limits.name,
                 read_only=limits.read_only,
+                objects_only=limits.objects_only,
                 buckets=limits.buckets,
                 prefixes=limits.prefixes,
                 account=account,
-            )
+            ),
         )
         assert not isinstance(result, Rejection), "the id is random, and accounts are for ever"
         return access, secret
@@ -123,6 +136,40 @@ class AccessKeys:
             return None
         return await self._create(old, old.account)
 
+    async def rotate_root(self, replaces: str) -> tuple[str, str] | None:
+        """Replace the root key ``replaces`` by a new pair. None: another rotation came first.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
+        secret = self._ids.random_bytes(_SECRET_BYTES).hex()
+        access = rotated_access_key(self._member.record, secret)
+        result = await self._propose(
+            "rotating the root key",
+            RotateRootKey(
+                access_key=access,
+                secret_key=secret,
+                created_ms=self._clock.wall_ms(),
+                replaces=AccessKeyId(replaces),
+            ),
+        )
+        if isinstance(result, Rejection):
+            return None
+        # A follower gets the result before it applies the entry. The caller's next command may
+        # read root-keys here.
+        await self.catch_up()
+        self._root_key.refresh()
+        return access, secret
+
+    async def _propose(self, what: str, command: CreateAccessKey | RotateRootKey) -> Result:
+        """Raises: Unavailable, which names ``what`` if a member is too old; OutcomeUnknown."""
+        try:
+            return await self._member.propose(command)
+        except NotYet as error:
+            raise NotYet(
+                f"{what} needs every member to run this release, and nothing was changed: upgrade "
+                "or start the members that `sos status` shows as older or not reachable"
+            ) from error
+
     async def revoke(self, access_key: str) -> bool:
         """False when there is no such key. Raises: Unavailable, OutcomeUnknown."""
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
@@ -137,6 +184,7 @@ def _key_row(view: View, key: AccessKeyRecord) -> KeyRow:
         enabled=key.enabled,
         name=key.name,
         read_only=key.read_only,
+        objects_only=key.objects_only,
         buckets=key.buckets,
         prefixes=key.prefixes,
         account=ROOT_ACCOUNT if account is None else account.name,

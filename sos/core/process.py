@@ -25,6 +25,7 @@ from sos.core.member import Member
 from sos.core.metrics import CoreMetrics
 from sos.core.only_member import OnlyMember
 from sos.core.proposer import Row
+from sos.core.root_key import RootKey
 from sos.core.status import formed_status, waiting_status
 from sos.core.sync_times import MeasuredDisk
 from sos.disk import is_disk_fault, misplaced, only_lacked_room, start_refusal
@@ -119,7 +120,12 @@ class CoreProcess:
             self._journal = start.open_log(config, self._directory, disk=self._disk)
         self._make_transport()
         admin = AdminServer(
-            self, listener=self._inheritance.sockets["admin"], clock=self._clock, ids=self._ids
+            self,
+            listener=self._inheritance.sockets["admin"],
+            clock=self._clock,
+            ids=self._ids,
+            cluster_key=config.secrets.cluster_key,
+            directory=config.node.data,
         )
         await admin.start()
         starting = loop.create_task(self._become_member())
@@ -179,13 +185,11 @@ class CoreProcess:
         record = await self._formation_record()
         if directory.damage is not None:
             await self._take_place()
-        path = start.write_root_keys(config.node.data, record)
-        log.info("core.formed", cluster=record.cluster_id, root_keys=path)
         journal = self._journal
         if journal is None:
             journal = start.open_log(config, directory, disk=self._disk)
         store = self._open_catalog(directory, record, journal, config.test.dedupe_entries)
-        self._member = member = Member(
+        member = Member(
             config=config,
             identity=directory.identity,
             journal=journal,
@@ -200,9 +204,14 @@ class CoreProcess:
             became_member=self._forget_healed,
             stop=self.stop_now,
         )
+        self._root_key = RootKey(member, given=config.secrets, clock=self._clock)
+        self._root_key.start()
+        log.info("core.formed", cluster=record.cluster_id, root_keys=self._root_key.path)
+        member.change_requests.is_valid_root = self._root_key.is_valid
+        self._member = member
         self._waiting = ()
         self.metrics.observe(member, self._warnings)
-        self.keys = AccessKeys(member, ids=self._ids, clock=self._clock)
+        self.keys = AccessKeys(member, self._root_key, ids=self._ids, clock=self._clock)
         self._later_epochs = LaterEpochs(
             member,
             directory=directory,
@@ -276,6 +285,7 @@ class CoreProcess:
         member = self._member
         if member is not None:
             await member.drain(_HAND_OVER_S)
+            self._root_key.stop()
             member.quiesce()
             await member.compaction.wait()
         await admin.close()
@@ -462,6 +472,7 @@ class CoreProcess:
             told += self._certificate.warnings()
         if self._member is not None:
             told += alone.warnings(self._config.node, self._member.raft.members)
+            told += self._root_key.warnings()
         if self._member is not None and self._member.has_rotten_bodies():
             told.append(
                 "small bodies have rotted in this node's catalog: they are put back once a majority serves, or else it "
@@ -475,14 +486,13 @@ class CoreProcess:
     async def scrape(self) -> bytes:
         return await self.metrics.scrape(self._link.connections)
 
-    def root_secret_key(self) -> str | None:
-        return None if self._member is None else self._member.record.root_secret_key
-
     def access_keys(self) -> AccessKeys | None:
         return None if self._member is None else self.keys
 
-    async def change_members(self, document: object) -> dict[str, Any] | None:
-        return None if self._member is None else await self._member.change_requests.ask(document)
+    async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
+        if self._member is None:
+            return None
+        return await self._member.change_requests.ask(document, access_key)
 
     def scrub_states(self) -> list[dict[str, Any]]:
         """One row per member; none before the cluster is formed."""

@@ -7,7 +7,6 @@ comes back as a wiped one (``returning``).
 from __future__ import annotations
 
 import os
-import secrets
 import select
 import shutil
 import signal
@@ -26,7 +25,7 @@ from sos.catalog.store import CatalogStore
 from sos.clock import Clock, IdSource
 from sos.config import Config, Secrets
 from sos.core.returning import load_or_return
-from sos.disk import Disk, Lock, is_disk_fault, misplaced, telling_full, write_all
+from sos.disk import Disk, Lock, is_disk_fault, misplaced
 from sos.disk_sizes import disk_sizes
 from sos.errors import (
     EXIT_DAMAGE,
@@ -44,6 +43,7 @@ from sos.lifeline import die_with_parent
 from sos.limits import DEDUPE_ENTRIES
 from sos.link.path import SOCKET_NAME
 from sos.raft.boots import BOOTS_NAME
+from sos.raft.founding import is_root_pair_of
 from sos.raft.identity import (
     IDENTITY_NAME,
     LOCK_NAME,
@@ -139,37 +139,13 @@ def remove_unpromised(opened: OpenDirectory, path: str) -> None:
 
 
 def check_root_keys(given: Secrets, record: FormationRecord) -> None:
-    """Root keys of the environment are those of the catalog. Raises: StartRefused (design, section 4)."""
-    if not given.root_access_key:
-        return
-    same = given.root_access_key == record.root_access_key and secrets.compare_digest(
-        given.root_secret_key.encode(), record.root_secret_key.encode()
-    )
-    if not same:
+    """Refuse a configured root pair that was never this cluster's. Raises: StartRefused."""
+    access_key, secret_key = given.root_access_key, given.root_secret_key
+    if access_key and not is_root_pair_of(record, access_key, secret_key):
         raise StartRefused(
             "SOS_ROOT_ACCESS_KEY or SOS_ROOT_SECRET_KEY differs from the cluster's: unset both (the "
-            "cluster keeps its keys); to rotate, make a new key with `sos key create` and use that one"
+            "cluster keeps its keys); `sos key rotate-root` replaces them"
         )
-
-
-def write_root_keys(data: str, record: FormationRecord) -> str:
-    """Write the root keys, 0600, in the form a shell can source; returns the path."""
-    path = os.path.join(data, "root-keys")
-    temporary = f"{path}.tmp"
-    with telling_full(path):
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    try:
-        text = (
-            f"SOS_ROOT_ACCESS_KEY={record.root_access_key}\n"
-            f"SOS_ROOT_SECRET_KEY={record.root_secret_key}\n"
-        )
-        with telling_full(path):
-            write_all(os.pwrite, descriptor, text.encode(), 0)
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-    os.rename(temporary, path)
-    return path
 
 
 def has_catalog(directory: DataDirectory) -> bool:
@@ -232,9 +208,9 @@ def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -
     except MadeByNewer as error:
         code = error.exit_code
         os.write(writing, str(error).encode()[:_PROBE_BYTES])
-    except (MemoryError, Unavailable):  # the latter: LMDB's own lack of memory, or of slots
+    except (MemoryError, Unavailable) as error:  # also a lack of address space or reader slots
         code = EXIT_SHORT
-        os.write(writing, b"there is too little memory")
+        os.write(writing, (str(error) or "there is too little memory").encode()[:_PROBE_BYTES])
     except (Corruption, OSError, LmdbError) as error:
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
             # A full or failing disk says nothing of what is on it.

@@ -431,7 +431,7 @@ class Formation:
                 names = ", ".join(link.where for link in refused)
                 raise StartRefused(f"{what} ({names})")
         self._refuse_conflict(links)
-        if self._founder.only_joins:
+        if self._founder.only_joins or self._may_have_cluster():
             return
         first = self._reports.get(self._founder.names[0])
         given = self._founder.root_keys
@@ -440,6 +440,13 @@ class Formation:
                 f"the root keys of this node are not those of {self._founder.names[0]}, which makes the "
                 "cluster: give all nodes the same SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY, or none"
             )
+
+    def _may_have_cluster(self) -> bool:
+        """Whether the cluster may exist already. After a rotation, its nodes' root pairs differ."""
+        if self._was_member() or self._notices:
+            return True
+        has_heard_all = all(name in self._reports for name in self._others())
+        return not has_heard_all and self._clock.monotonic() - self._began < PEER_CONFLICT_S_MAX
 
     def _refuse_conflict(self, links: tuple[LinkStatus, ...]) -> None:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -114,10 +115,26 @@ def agrees(founder: Founder, record: FormationRecord) -> bool:
     return listed == founder.seed_texts and founder.root_keys in (None, keys)
 
 
+def rotated_access_key(record: FormationRecord, secret_key: str) -> AccessKeyId:
+    """The access key that a rotation gives to a new root secret.
+
+    It is a MAC of the secret under the cluster's token secret. A node can therefore recognize the
+    pair from the formation record alone, before its catalog has seen the rotation.
+    """
+    tag = hmac.digest(record.token_secret, b"root key " + secret_key.encode(), "sha256")
+    return AccessKeyId("SOS" + tag[:8].hex().upper())
+
+
+def is_root_pair_of(record: FormationRecord, access_key: str, secret_key: str) -> bool:
+    """Whether this is the current or a former root pair of the cluster."""
+    is_first = (access_key, secret_key) == (record.root_access_key, record.root_secret_key)
+    return is_first or access_key == rotated_access_key(record, secret_key)
+
+
 def misfit(founder: Founder, record: FormationRecord) -> str | None:
     """Why this node, as it is configured, cannot join the cluster that ``record`` formed."""
-    keys = _root_keys_digest(record.root_access_key, record.root_secret_key)
-    if founder.root_keys not in (None, keys):
+    access_key, secret_key = founder.root_access_key, founder.root_secret_key
+    if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key):
         return (
             "the root keys of this node are not those of the cluster that it joins: unset "
             "SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY (the cluster keeps its keys)"

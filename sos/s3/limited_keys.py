@@ -94,15 +94,14 @@ def check_limits(key: AccessKeyRecord, operation: Operation | ops.PostObject) ->
 
 def _check_write_level(key: AccessKeyRecord, operation: Operation | ops.PostObject) -> None:
     """Raises: AccessDenied."""
-    if not isinstance(operation, _OBJECT_WRITES):
-        raise needs_admin("create, delete or configure a bucket")
+    # rclone and others create the bucket before an upload. The handler only looks it up.
+    if not isinstance(operation, (*_OBJECT_WRITES, ops.CreateBucket)):
+        raise needs_admin("delete or configure a bucket")
     if getattr(operation, "bypasses", False):
         raise needs_admin("bypass governance retention")
     if isinstance(operation, ops.PutObjectLock) and operation.selector == "legal-hold":
         raise needs_admin("change a legal hold")
-    if isinstance(operation, ops.PutObjectAcl) and operation.body is not None:
-        raise needs_admin("grant access with an ACL")
-    check_object_acl(key, getattr(operation, "acl", ""))
+    check_object_acl(key, getattr(operation, "acl", ""))  # the handler checks an ACL document
 
 
 def check_object_acl(key: AccessKeyRecord, acl: str) -> None:
@@ -130,7 +129,7 @@ def _allows_prefixes(key: AccessKeyRecord, operation: Operation | ops.PostObject
         return operation.list.prefix.startswith(key.prefixes)
     if isinstance(operation, ops.ObjectOperation):
         return allows_key(key, operation.key)
-    return False  # of a bucket as a whole
+    return key.objects_only and isinstance(operation, ops.CreateBucket)  # it creates nothing
 
 
 def allows_key(key: AccessKeyRecord, name: str) -> bool:

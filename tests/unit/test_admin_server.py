@@ -18,6 +18,7 @@ from sos.admin.client import AdminRefused, AdminUnreachable, ask, ask_document
 from sos.admin.http import Handler, HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_PATH
 from sos.admin.server import AdminHandler, AdminServer, KeyLimits, KeyRow
+from sos.catalog.model import AccessKeyRecord
 from sos.cli.commands import sos
 from sos.clock import ManualClock, SystemIds
 from sos.config import Address
@@ -37,11 +38,16 @@ class Core:
         self.made: list[KeyLimits] = []
         self.stops: list[FatalStop] = []
 
-    def root_secret_key(self) -> str | None:
-        return self._secret
+    def root_key(self):
+        return AccessKeyRecord(
+            access_key="ROOT", secret_key=self._secret, root=True, enabled=True, created_ms=0
+        )
 
-    def access_keys(self) -> Core:
-        return self
+    async def catch_up(self):
+        return True
+
+    def access_keys(self) -> Core | None:
+        return None if self._secret is None else self
 
     async def create(self, limits: KeyLimits) -> tuple[str, str]:
         self.made.append(limits)
@@ -80,12 +86,24 @@ class Core:
 class Node:
     """An admin listener without its socket, and all that passed it."""
 
-    def __init__(self, secret: str | None = _ROOT, core: Core | None = None) -> None:
+    def __init__(
+        self,
+        secret: str | None = _ROOT,
+        core: Core | None = None,
+        *,
+        cluster_key="",
+        directory="/nonexistent",
+    ) -> None:
         self.core, self.clock = core or Core(secret), ManualClock()
         self.passed: list[tuple[Request, Response]] = []
         with socket.socket() as unused:
             self._server = AdminServer(
-                cast(AdminHandler, self.core), listener=unused, clock=self.clock, ids=SystemIds()
+                cast(AdminHandler, self.core),
+                listener=unused,
+                clock=self.clock,
+                ids=SystemIds(),
+                cluster_key=cluster_key,
+                directory=str(directory),
             )
 
     async def serve(self, request: Request) -> Response:
@@ -241,7 +259,7 @@ def test_a_key_is_one_line_however_narrow_the_window(monkeypatch: pytest.MonkeyP
     head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
 
     assert head == "access key  name  account  kind  state    may"
-    assert first.startswith("SOSNEW            root     user  enabled  read, write below x")
+    assert first.startswith("SOSNEW            root     user  enabled  admin below x")
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])

@@ -89,7 +89,9 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
     assert allows(KEY, operation)
     assert allows(replace(KEY, read_only=True), operation) is reads
     changes_objects = of_object and kind is not ops.PutObjectLock  # the request sets a legal hold
-    assert allows(replace(KEY, objects_only=True), operation) is (reads or changes_objects)
+    assert allows(replace(KEY, objects_only=True), operation) is (
+        reads or changes_objects or kind is ops.CreateBucket
+    )
     assert allows(here, operation)
     assert allows(there, operation) is (kind is ops.ListBuckets)
     assert allows(below, operation) is (of_object or kind in HARMLESS)

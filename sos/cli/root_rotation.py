@@ -1,0 +1,72 @@
+"""The client side of `sos key rotate-root`: tries each credential that the operator has given."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from sos import root_keys
+from sos.admin.authentication import ROTATE_ROOT_PATH
+from sos.admin.client import AnswerLost, SecretSource, ask_signed, fixed_secret
+from sos.admin.directory_proof import placed_secret
+from sos.cli.credentials import cluster_key, environment_secret
+from sos.cli.options import CommandFailed, fail
+from sos.config import Address
+
+_ANSWER_S_MAX: Final = 30.0  # a commit between two read barriers
+_IF_DONE: Final = (
+    "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
+    "--data DIR or the cluster key"
+)
+
+
+def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> dict[str, Any]:
+    """Rotate the root key and return the new pair. Raises: CommandFailed, AdminUnreachable."""
+    failures = []
+    for name, source in _credentials(data, key_file).items():
+        try:
+            answer = ask_signed(
+                admin, "POST", ROTATE_ROOT_PATH, b"{}", source, timeout_s=_ANSWER_S_MAX
+            )
+        except AnswerLost as error:
+            fail(f"{error}: {_IF_DONE}")
+        except OSError as error:
+            failures.append(f"{name} cannot be used ({error.filename or data}: {error.strerror})")
+            continue
+        if answer.status == 200:
+            return dict(answer.body)
+        if answer.status == 404:
+            fail(f"the node at {admin} is too old for rotate-root: upgrade every member first")
+        if answer.status != 403:
+            advice = f"; {_IF_DONE}" if answer.status == 500 else ""
+            fail(f"the node at {admin} answered {answer.status}: {answer.words}{advice}")
+        failures.append(f"{name} was refused")
+    raise CommandFailed(
+        f"the root key was not changed: {'; '.join(failures)}. The node at {admin} must run this "
+        "release, and accepts its own --data DIR, the cluster key, or a root secret key that is "
+        "not revoked",
+        1,
+    )
+
+
+def _credentials(data: str | None, key_file: str | None) -> dict[str, SecretSource]:
+    """By name. The root secret is last: if it has leaked, it cannot keep the answer secret."""
+    found: dict[str, SecretSource] = {}
+    if data is not None:
+        found["the data directory"] = partial(placed_secret, data)
+    if key := cluster_key(key_file):
+        found["the cluster key"] = fixed_secret(key)
+    if data is not None:
+        with suppress(OSError, ValueError):  # the directory alone is enough
+            if secret := root_keys.read_file(data).secret_key:
+                found["the secret in root-keys"] = fixed_secret(secret)
+    if secret := environment_secret(root_keys.SECRET_VARIABLE):
+        found[root_keys.SECRET_VARIABLE] = fixed_secret(secret)
+    if not found:
+        fail(
+            "a credential is needed: give --data DIR of the node or --cluster-key-file, or set "
+            "SOS_CLUSTER_KEY or SOS_ROOT_SECRET_KEY",
+            2,
+        )
+    return found
