@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.admin import directory_proof
 from sos.admin.proof import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, Proof
+from sos.cluster_key import plain_key
 from sos.errors import Unavailable
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ class Authenticator:
     def __init__(self, challenges: Challenges, *, cluster_key: str, directory: str) -> None:
         """``cluster_key`` is empty on a single node that has none."""
         self._challenges = challenges
-        self._cluster_key = cluster_key
+        self._cluster_key = plain_key(cluster_key)
         self._directory = directory
         self._unverified_waiters = 0
 

@@ -8,7 +8,7 @@ import click
 
 from sos.cli.credentials import data_option
 from sos.cli.key import ask_all, ask_node
-from sos.cli.options import admin_option
+from sos.cli.options import TRIMMED, admin_option
 from sos.config import Address
 
 
@@ -39,7 +39,7 @@ def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="one JSON object")
-@click.argument("name")
+@click.argument("name", type=TRIMMED)
 def create(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Make the account NAME; one that is there stays as it is."""
     row = ask_node(admin, data, "POST", "/accounts", {"name": name})

@@ -9,8 +9,10 @@ from typing import Any, TypeVar
 import click
 
 from sos import root_keys
-from sos.cli.options import fail
-from sos.text_input import decode_text
+from sos.cli.options import DIRECTORY, fail
+from sos.cluster_key import plain_key
+from sos.setting_table import parse_root_secret
+from sos.user_files import read_cluster_key
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -20,20 +22,21 @@ def data_option(function: Function) -> Function:
     return click.option(
         "--data",
         metavar="DIR",
+        type=DIRECTORY,
         help="a node's data directory, to read the root keys from (or set SOS_ROOT_SECRET_KEY)",
     )(function)
 
 
 def has_root_secret(data: str | None) -> bool:
     """Whether the command was given one, or where to read it."""
-    return data is not None or bool(environment_secret(root_keys.SECRET_VARIABLE))
+    return data is not None or bool(environment_root_secret())
 
 
 def root_secret(data: str | None) -> str:
     """The root secret key; ends the command where there is none."""
     if data is not None:
         return _stored_secret(data)
-    secret = environment_secret(root_keys.SECRET_VARIABLE)
+    secret = environment_root_secret()
     if not secret:
         fail(
             "the root secret key is needed: give --data DIR of a node, or set SOS_ROOT_SECRET_KEY",
@@ -55,20 +58,23 @@ def _stored_secret(data: str) -> str:
     return secret
 
 
-def environment_secret(variable: str) -> str:
-    """A secret from the environment, without the line end that sourcing a CRLF file leaves."""
-    secret = os.environ.get(variable, "").strip("\r\n")
-    if secret.encode(errors="replace").decode() != secret:
-        fail(f"{variable} is not UTF-8 text", 2)
-    return secret
+def environment_root_secret() -> str:
+    """SOS_ROOT_SECRET_KEY as a node reads it; empty if it is not set."""
+    return parse_root_secret(_from_environment(root_keys.SECRET_VARIABLE))
 
 
 def cluster_key(path: str | None) -> str:
     """The cluster key from ``--cluster-key-file`` or the environment; empty if there is none."""
     if path is None:
-        return environment_secret("SOS_CLUSTER_KEY")
+        return plain_key(_from_environment("SOS_CLUSTER_KEY"))
     try:
-        with open(path, "rb") as stream:
-            return decode_text(stream.read(4096)).strip()
-    except (OSError, ValueError) as error:
-        fail(f"--cluster-key-file {path}: cannot be read: {error}", 2)
+        return plain_key(read_cluster_key(path))
+    except ValueError as error:
+        fail(f"--cluster-key-file {path}: {error}", 2)
+
+
+def _from_environment(variable: str) -> str:
+    text = os.environ.get(variable, "")
+    if text.encode(errors="replace").decode() != text:
+        fail(f"{variable} is not UTF-8 text", 2)
+    return text

@@ -11,7 +11,7 @@ from rich.cells import cell_len, set_cell_size
 from sos.admin.client import AdminRefused, ask_document, for_terminal
 from sos.admin.server import ACCESS_LEVELS
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import admin_option, fail
+from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cli.root_rotation import rotate_root_key
 from sos.config import Address
 from sos.errors import SosError
@@ -53,8 +53,12 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
 @admin_option
 @data_option
 @click.option("--name", default="", help="for people, shown by list")
-@click.option("--account", default="", help="of this account (default: the root account)")
-@click.option("--bucket", "buckets", multiple=True, help="only this bucket (may be repeated)")
+@click.option(
+    "--account", type=TRIMMED, default="", help="of this account (default: the root account)"
+)
+@click.option(
+    "--bucket", "buckets", type=TRIMMED, multiple=True, help="only this bucket (may be repeated)"
+)
 @click.option(
     "--prefix", "prefixes", multiple=True, help="only keys that start so (may be repeated)"
 )
@@ -105,7 +109,7 @@ def create(
 @data_option
 @click.option("--revoke", is_flag=True, help="make ACCESS_KEY invalid at once")
 @click.option("--json", "as_json", is_flag=True, help="one JSON object")
-@click.argument("access_key")
+@click.argument("access_key", type=TRIMMED)
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
     """Make a new access key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
     body = {"access_key": access_key}
@@ -125,6 +129,7 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
 @click.option(
     "--cluster-key-file",
     metavar="FILE",
+    type=UserPath(readable=False),
     envvar="SOS_CLUSTER_KEY_FILE",
     help="file with the cluster key (or set SOS_CLUSTER_KEY)",
 )
@@ -159,7 +164,7 @@ def _show_new(body: dict[str, Any], as_json: bool) -> None:
 @key.command()
 @admin_option
 @data_option
-@click.argument("access_key")
+@click.argument("access_key", type=TRIMMED)
 def revoke(admin: Address, data: str | None, access_key: str) -> None:
     """Make ACCESS_KEY invalid on every node, at once."""
     answer = ask_node(admin, data, "POST", "/keys/revoke", {"access_key": access_key})

@@ -17,7 +17,7 @@ from rich.table import Table
 
 from sos.admin.client import AdminUnreachable, ask
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import CommandFailed, admin_option, fail
+from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch, s3_address
 from sos.config import Address
@@ -103,7 +103,7 @@ def _state(row: dict[str, Any], leader: str) -> str:
 @admin_option
 @data_option
 @wait_option
-@click.argument("node", metavar="NAME=HOST:PORT")
+@click.argument("node", metavar="NAME=HOST:PORT", type=TRIMMED)
 def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
     """Let a node in that was started with --join, or take back that it leaves."""
     name, address = _named_address(node)
@@ -114,7 +114,7 @@ def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
 @admin_option
 @data_option
 @lost_option
-@click.argument("name", metavar="NAME")
+@click.argument("name", metavar="NAME", type=TRIMMED)
 def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
     """Remove a member, once what it holds lies on enough others."""
     _change(admin, data, {"action": "remove", "name": name, "lost": lost})
@@ -125,8 +125,8 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 @data_option
 @lost_option
 @wait_option
-@click.argument("old", metavar="OLD")
-@click.argument("node", metavar="NEW=HOST:PORT")
+@click.argument("old", metavar="OLD", type=TRIMMED)
+@click.argument("node", metavar="NEW=HOST:PORT", type=TRIMMED)
 def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
     """Add NEW, then remove OLD."""
     new, address = _named_address(node)
@@ -137,8 +137,8 @@ def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, 
 @member.command()
 @admin_option
 @data_option
-@click.argument("name", metavar="NAME")
-@click.argument("address", metavar="HOST:PORT")
+@click.argument("name", metavar="NAME", type=TRIMMED)
+@click.argument("address", metavar="HOST:PORT", type=TRIMMED)
 def move(admin: Address, data: str | None, name: str, address: str) -> None:
     """Tell the others that a member's node port is at another address now."""
     _change(admin, data, {"action": "move", "name": name, "address": address})

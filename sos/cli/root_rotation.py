@@ -10,7 +10,7 @@ from sos import root_keys
 from sos.admin.authentication import ROTATE_ROOT_PATH
 from sos.admin.client import AnswerLost, SecretSource, ask_signed, fixed_secret
 from sos.admin.directory_proof import placed_secret
-from sos.cli.credentials import cluster_key, environment_secret
+from sos.cli.credentials import cluster_key, environment_root_secret
 from sos.cli.options import CommandFailed, fail
 from sos.config import Address
 
@@ -61,7 +61,7 @@ def _credentials(data: str | None, key_file: str | None) -> dict[str, SecretSour
         with suppress(OSError, ValueError):  # the directory alone is enough
             if secret := root_keys.read_file(data).secret_key:
                 found["the secret in root-keys"] = fixed_secret(secret)
-    if secret := environment_secret(root_keys.SECRET_VARIABLE):
+    if secret := environment_root_secret():
         found[root_keys.SECRET_VARIABLE] = fixed_secret(secret)
     if not found:
         fail(

@@ -11,6 +11,7 @@ from sos.cli.commands import sos
 from sos.config import Address
 from sos.root_keys import RootPair
 from tests.integration.cluster import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.integration.test_cli import _sos as run_process
 from tests.integration.test_limited_keys import client, denied
 
 FIRST = RootPair(ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
@@ -68,6 +69,24 @@ def test_single_node_recovers_from_a_revoked_root(tmp_path):
         assert [bucket["Name"] for bucket in buckets] == ["kept"]
         assert node.status()["warnings"] == []
         assert pair.secret_key not in node.log_path.read_text()
+
+
+def test_root_keys_follows_a_restore_that_loses_the_rotation(tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        cluster.start()
+        cluster.stop_node(node)
+        backup = shutil.copytree(node.data, tmp_path / "backup", ignore=lambda *_: ["link.sock"])
+        cluster.start()
+        give(node, rotate(node, f"--data {node.data}"))
+        cluster.stop_node(node)
+        shutil.copy(node.data / "root-keys", backup)
+        node.data = backup
+        assert run_process(["rejoin", str(backup), "--moved", "--yes"]).returncode == 0
+
+        cluster.start()
+
+        wait_for_file(cluster, [node], FIRST)
 
 
 def test_rotation_reaches_stopped_wiped_and_joining_nodes(tmp_path):
