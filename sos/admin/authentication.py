@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from sos.catalog.model import AccessKeyRecord
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
+ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # in a warning of the status
 _WORK_WITHOUT_MAJORITY: Final = ("/scrub", "/damaged")
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos import root_keys
+from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.catalog.model import AccessKeyId, AccessKeyRecord
 from sos.clock import Clock
 from sos.config import Secrets
@@ -18,8 +19,8 @@ from sos.raft.founding import is_root_pair_of
 from sos.root_keys import RootPair
 from sos.telemetry import Seldom, log
 
-REVOKED_WARNING: Final = (
-    "the root key is revoked, so keys, accounts and members cannot be changed: "
+_REVOKED_WARNING: Final = (
+    f"{ROOT_REVOKED_WORDS}, so keys, accounts and members cannot be changed: "
     "`sos key rotate-root --data DIR` makes a new one"
 )
 _POLL_S: Final = 0.2
@@ -68,7 +69,7 @@ class RootKey:
     def warnings(self) -> list[str]:
         with suppress(Unavailable):  # the rest of the status is still worth reporting
             if not self.current().enabled:
-                return [REVOKED_WARNING]
+                return [_REVOKED_WARNING]
         return []
 
     def refresh(self) -> None:
