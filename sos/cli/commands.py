@@ -64,7 +64,7 @@ def sos() -> None:
 
 @sos.command()
 @node_options
-def serve(config_file: str | None, **flags: str | None) -> None:
+def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Run one node."""
     config = load(given_flags(flags), file=config_file)
     from sos.supervisor import serve as serve_node
@@ -79,7 +79,7 @@ def config() -> None:
 
 @config.command("check")
 @node_options
-def config_check(config_file: str | None, **flags: str | None) -> None:
+def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Print the effective configuration, without secrets."""
     click.echo(describe(load(given_flags(flags), file=config_file)))
 

@@ -20,6 +20,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from sos.cli.options import TRIMMED, UserPath
 from sos.cli.platforms import require_linux
 from sos.prove.breaking import FAULTS, check_local
 from sos.prove.client import Credentials
@@ -42,6 +43,7 @@ from sos.prove.words import (
     title_of,
     verdict_on,
 )
+from sos.user_files import clean_pem, read_file
 
 _EXIT: Final = {Verdict.HELD: 0, Verdict.VIOLATED: 1, Verdict.INCONCLUSIVE: 2}
 _EXIT_INTERRUPTED: Final = 130
@@ -57,23 +59,31 @@ _LINE_S: Final = 5.0
 
 
 @click.command()
-@click.argument("endpoints", metavar="[ENDPOINT...]", nargs=-1)
+@click.argument("endpoints", metavar="[ENDPOINT...]", nargs=-1, type=TRIMMED)
 @click.option(
-    "--access-key", metavar="KEY", envvar="AWS_ACCESS_KEY_ID", help="or AWS_ACCESS_KEY_ID"
+    "--access-key",
+    type=TRIMMED,
+    metavar="KEY",
+    envvar="AWS_ACCESS_KEY_ID",
+    help="or AWS_ACCESS_KEY_ID",
 )
 @click.option(
     "--secret-key", metavar="KEY", envvar="AWS_SECRET_ACCESS_KEY", help="or AWS_SECRET_ACCESS_KEY"
 )
 @click.option(
-    "--session-token", metavar="TOKEN", envvar="AWS_SESSION_TOKEN", default="",
-    help="of temporary keys; AWS_SESSION_TOKEN counts only with AWS_ACCESS_KEY_ID",
+    "--session-token", type=TRIMMED, metavar="TOKEN", envvar="AWS_SESSION_TOKEN",
+    default="", help="of temporary keys; AWS_SESSION_TOKEN counts only with AWS_ACCESS_KEY_ID",
 )  # fmt: skip
 @click.option(
-    "--region", metavar="NAME", envvar=["AWS_REGION", "AWS_DEFAULT_REGION"], default="us-east-1",
-    help="region of the signatures (default us-east-1, or AWS_REGION)",
+    "--region", type=TRIMMED, metavar="NAME", envvar=["AWS_REGION", "AWS_DEFAULT_REGION"],
+    default="us-east-1", help="region of the signatures (default us-east-1, or AWS_REGION)",
 )  # fmt: skip
 @click.option(
-    "--bucket", metavar="NAME", default="", help="an existing empty one (default: makes its own)"
+    "--bucket",
+    type=TRIMMED,
+    metavar="NAME",
+    default="",
+    help="an existing empty one (default: makes its own)",
 )
 @click.option(
     "--minutes",
@@ -101,7 +111,7 @@ _LINE_S: Final = 5.0
 @click.option(
     "--fault",
     "faults",
-    type=click.Choice(FAULTS),
+    type=click.Choice(FAULTS, case_sensitive=False),
     multiple=True,
     help="with --local: only these (default: all)",
 )
@@ -110,18 +120,18 @@ _LINE_S: Final = 5.0
     "--json",
     "json_file",
     metavar="FILE",
-    type=click.Path(path_type=Path),
+    type=UserPath(path_type=Path),
     help="the report for scripts",
 )
 @click.option(
     "--html",
     "html_file",
     metavar="FILE",
-    type=click.Path(path_type=Path),
+    type=UserPath(path_type=Path),
     help="the report with pictures",
 )
 @click.option(
-    "--ca", metavar="FILE", type=click.Path(exists=True), help="certificates to trust over https"
+    "--ca", metavar="FILE", type=UserPath(exists=True), help="certificates to trust over https"
 )
 @click.option("--insecure", is_flag=True, help="trust any certificate")
 def prove(
@@ -164,6 +174,7 @@ def prove(
         cluster = LocalCluster()
         parsed, credentials = cluster.endpoints(), cluster.credentials
     else:
+        secret_key = (secret_key or "").strip("\r\n\t")  # as read from a CRLF file
         if not access_key or not secret_key:
             raise click.UsageError(
                 "--access-key and --secret-key are needed (or AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY)"
@@ -263,13 +274,22 @@ def _parse(endpoints: tuple[str, ...], tls: ssl.SSLContext) -> tuple[Endpoint, .
 
 def _trust(ca: str | None, insecure: bool) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context(cafile=ca)
+        context = ssl.create_default_context() if ca is None else _trusting(ca)
     except (ssl.SSLError, OSError) as error:
         raise click.UsageError(f"--ca {ca}: no certificates there ({error})") from error
     if insecure:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
+
+
+def _trusting(ca: str) -> ssl.SSLContext:
+    """A context that trusts only the certificates in a file. Raises: SSLError, OSError."""
+    with suppress(ValueError, ssl.SSLError):
+        # An empty ``cadata`` would select the system's certificates.
+        if text := clean_pem(read_file(ca)).decode("ascii", "ignore"):
+            return ssl.create_default_context(cadata=text)
+    return ssl.create_default_context(cafile=ca)  # reads more kinds of PEM, or names the error
 
 
 # --- while it runs --------------------------------------------------------------------------------

@@ -72,7 +72,7 @@ def test_macos_runs_the_help_and_the_admin_commands(node):
 
 
 def test_macos_proves_an_endpoint(node):
-    keys = ("--access-key", ROOT.access_key, "--secret-key", ROOT.secret_key)
+    keys = ("--access-key", ROOT.access_key, "--secret-key", ROOT.secret_key + "\r")
 
     done = _on_macos("prove", node.endpoint, *keys, "--minutes", "0.05", "--rate", "50")
 
