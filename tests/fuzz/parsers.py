@@ -14,6 +14,7 @@ from typing import Final
 from sos.catalog.lifecycle import pack_rules, unpack_rules
 from sos.catalog.locks import pack_retention, unpack_retention
 from sos.catalog.model import ObjectLock
+from sos.s3 import sigv2
 from sos.s3.access_settings import (
     parse_block,
     parse_ownership,
@@ -96,7 +97,11 @@ def _operation(data: bytes) -> object:
 
 
 def _authorization(data: bytes) -> object:
-    return parse_authorization(_head(data), region="us-east-1", now_ms=NOW_MS)
+    head = _head(data)
+    if sigv2.is_used(head):
+        claim = sigv2.parse_claim(head, parse_target(head, SETTINGS), SETTINGS, NOW_MS)
+        return [sigv2.sign("secret", text) for text in claim.strings_to_sign]
+    return parse_authorization(head, region="us-east-1", now_ms=NOW_MS)
 
 
 def _query(data: bytes) -> object:
