@@ -71,7 +71,8 @@ def _plain_length(headers: Mapping[str, str], settings: S3Settings) -> int | Non
             raise FeatureNotImplemented(
                 "Transfer-Encoding",
                 message=f"{FeatureNotImplemented.default_message}: Transfer-Encoding. Send"
-                " Content-Length, or start the server with --s3-superset true or --s3-compat minio.",
+                " Content-Length, or start the server with --s3-superset true"
+                " or --s3-compat minio.",
             )
         return None
     return _parse_length(headers.get("content-length", ""))

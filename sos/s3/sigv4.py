@@ -350,7 +350,8 @@ def _parse_query(
     if claimed_region != region and claimed_region not in other_regions:
         raise AuthorizationQueryParametersError(
             region,
-            message=f"Error parsing the X-Amz-Credential parameter; {wrong_region(claimed_region, region)}",
+            message="Error parsing the X-Amz-Credential parameter;"
+            f" {wrong_region(claimed_region, region)}",
         )
     _refuse_session_token(head)
     timestamp = params["X-Amz-Date"]

@@ -98,9 +98,9 @@ def _plain(client: RawClient, route: Route, *headers: str) -> RawResponse:
     return client.receive(route.method)
 
 
-def _signed_by(credentials: Credentials, **more: object) -> Send:
+def _signed_by(credentials: Credentials, ago_s: float = 0.0, **more: object) -> Send:
     def send(client: RawClient, route: Route) -> RawResponse:
-        client.signer = Signer(credentials, **more)  # type: ignore[arg-type]
+        client.signer = Signer(credentials, now=time.time() - ago_s, **more)
         return client.request(route.method, route.path, query=route.query)
 
     return send
@@ -155,8 +155,8 @@ STRANGERS: dict[str, tuple[Send, set[str]]] = {
         {"AuthorizationHeaderMalformed"},
     ),
     "other service": (_signed_by(OWNER, service="ec2"), {"AuthorizationHeaderMalformed"}),
-    "late clock": (_signed_by(OWNER, now=time.time() - 1000), {"RequestTimeTooSkewed"}),
-    "early clock": (_signed_by(OWNER, now=time.time() + 1000), {"RequestTimeTooSkewed"}),
+    "late clock": (_signed_by(OWNER, ago_s=1000), {"RequestTimeTooSkewed"}),
+    "early clock": (_signed_by(OWNER, ago_s=-1000), {"RequestTimeTooSkewed"}),
     "no signature": (_invented(""), {"AuthorizationHeaderMalformed"}),
     "invented signature": (_invented("0" * 64), {"SignatureDoesNotMatch"}),
     "short signature": (_invented("0" * 8), {"SignatureDoesNotMatch"}),
