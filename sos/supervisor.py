@@ -22,6 +22,7 @@ from types import FrameType
 from typing import Final, NamedTuple
 
 from sos.admin.stand_in import StandIn
+from sos.catalog.address_space import limit_malloc_arenas
 from sos.clock import Clock, SystemClock
 from sos.config import Config
 from sos.disk import DirectoryMark
@@ -437,6 +438,7 @@ def serve(config: Config) -> int:
     clock = SystemClock()
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
+    limit_malloc_arenas()
     node = Node(config, SystemLauncher(config), clock)
     node.launcher.open()
     directory = DirectoryMark(config.node.data)

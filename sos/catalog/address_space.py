@@ -6,7 +6,9 @@ Two things limit it: ``RLIMIT_AS`` (``ulimit -v``), and the width of the hardwar
 
 from __future__ import annotations
 
+import ctypes
 import mmap
+import os
 import resource
 from pathlib import Path
 from typing import Final
@@ -15,6 +17,22 @@ from sos.limits import MIB
 
 # Left unmapped under RLIMIT_AS, for the heap and for the stacks of new threads.
 RESERVE_BYTES: Final = 256 * MIB
+_ARENAS_MAX: Final = 2
+_M_ARENA_MAX: Final = -8  # from <malloc.h>
+
+
+def limit_malloc_arenas() -> None:
+    """Under ``RLIMIT_AS``, keep glibc from taking the addresses that the catalog needs.
+
+    glibc reserves 64 MiB for the arena of each thread, for up to eight arenas per core. Call this
+    before any thread or child process starts. An operator's own ``MALLOC_ARENA_MAX`` is kept.
+    """
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if limit == resource.RLIM_INFINITY or "MALLOC_ARENA_MAX" in os.environ:
+        return
+    os.environ["MALLOC_ARENA_MAX"] = str(_ARENAS_MAX)  # for children that exec
+    if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:  # musl has none
+        mallopt(_M_ARENA_MAX, _ARENAS_MAX)
 
 
 def can_map(size_bytes: int, *, replaced_bytes: int = 0) -> bool:

@@ -1,6 +1,7 @@
 """SOS in a small address space, as the container's user, behind proxies, and as a macOS client."""
 
 import json
+import mmap
 import os
 import re
 import socket
@@ -112,7 +113,7 @@ def _catalog_map_bytes(node):
 
 
 def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_path):
-    body, blob = content("inline", INLINE_BYTES_MAX), content("blob", MIB)
+    body, blob = content("inline", INLINE_BYTES_MAX), content("blob", 8 * MIB)
     with Cluster(tmp_path, count=1) as cluster:
         (node,) = cluster.nodes
         cluster.start()
@@ -146,8 +147,10 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
             finally:
                 is_done.set()
             reading.result()
-        put_ok(node, "blob", blob)
+            list(pool.map(lambda _: put_ok(node, "blob", blob), range(8)))
 
+        for pid in processes.values():  # the threads' arenas leave room for the map
+            assert int(Path(f"/proc/{pid}/statm").read_text().split()[0]) * mmap.PAGESIZE < GIB // 2
         assert file.stat().st_size > max(first_maps.values())
         assert node.children() == processes
         check_all(cluster, {"blob": blob, "0-0": body, f"7-{count - 1}": body})

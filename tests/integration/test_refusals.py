@@ -391,7 +391,7 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
         assert node.process is not None
         assert node.process.wait(timeout=30) == EXIT_SHORT
         assert "Traceback" not in node.log_path.read_text()
-        assert "address space" in node.log_path.read_text()
+        assert shortage == "killed" or "address space is exhausted" in node.log_path.read_text()
         node.process, node.prefix = None, ()
         alone.start()
         check_all(alone, {"kept": LARGE})
