@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from sos.catalog.answers import Done, Rejection
 from sos.catalog.model import BucketSetting, Stored
@@ -17,6 +17,7 @@ from sos.s3.handlers.versions import Versions
 from sos.s3.limited_keys import check_object_acl
 from sos.s3.policy import parse_bucket_policy
 from sos.s3.xml import document, element
+from sos.service.conflicts import conflict_attempts
 
 if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
     from sos.s3.target import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.objects import ObjectService
-
-_ATTEMPTS_MAX: Final = 8  # the ACL of the object changes under the request, again and again
 
 
 class AclHandlers:
@@ -123,7 +122,7 @@ class AclHandlers:
         target = self._versions.target(exchange, operation)
         await self._owners.admit(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
-        for _ in range(_ATTEMPTS_MAX):
+        for _ in conflict_attempts():
             found = await self._versions.find(exchange, operation)
             admission = current_admission()
             owner_id = admission.owner_id(found.record)

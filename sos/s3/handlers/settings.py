@@ -98,6 +98,7 @@ class _Form:
     to_document: Callable[[bytes], bytes]
     missing: type[S3Error]
     put_status: int
+    minio_put_status: int | None = None  # in MinIO mode, if it differs
     # of a PUT; may refuse
     check_headers: Callable[[Mapping[str, str]], None] = lambda headers: None
     headers: tuple[tuple[str, str], ...] = ()  # of the answers to GET and PUT
@@ -138,6 +139,7 @@ _FORMS: Final = {
         to_document=lambda stored: render_tagging(unpack_tags(stored)),
         missing=NoSuchTagSet,
         put_status=204,
+        minio_put_status=200,  # MinIO's JavaScript SDK accepts no other status
     ),
     BucketSetting.CORS: _Form(
         to_stored=lambda data, *_: pack_cors(parse_cors(data)),
@@ -225,7 +227,8 @@ class SettingHandlers:
         if form.check is not None:
             current_admission().require(form.check(document, bucket))
         await self._change(exchange, bucket, operation.setting, document)
-        return Response(status=form.put_status, headers=[*form.headers])
+        status = form.minio_put_status if self._settings.minio_compat else None
+        return Response(status=status or form.put_status, headers=[*form.headers])
 
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """204, also for what is not configured."""
