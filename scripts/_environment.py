@@ -81,7 +81,8 @@ def install_debian_packages(packages: list[str]) -> bool:
     """Install system packages; true when apt-get succeeded. Only called as root on Debian."""
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     update = subprocess.run(["apt-get", "update", "-qq"], capture_output=True, env=environment)
-    command = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", *packages]
+    options = ["-y", "-qq", "--no-install-recommends", "--no-upgrade"]
+    command = ["apt-get", "install", *options, *packages]
     install = subprocess.run(command, capture_output=True, env=environment)
     return update.returncode == 0 and install.returncode == 0
 
@@ -96,12 +97,18 @@ def unpack_debian_program(program: str, *, package: str) -> bool:
         download = ("apt-get", "download", "-qq", package)
         if not succeeds(*download) and not (succeeds("apt-get", "update") and succeeds(*download)):
             return False
-        found = Path(directory, "usr", "bin", program)
         for archive in Path(directory).glob("*.deb"):
             succeeds("dpkg-deb", "--extract", archive, directory)
-        if found.exists():
+        for found in Path(directory).glob(f"usr/*bin/{program}"):
             shutil.move(found, VENV / "bin" / program)
     return (VENV / "bin" / program).exists()
+
+
+def install_debian_libraries(package: str) -> bool:
+    """Install the shared libraries that ``package`` depends on, but not the package itself."""
+    depends = subprocess.run(["apt-cache", "depends", package], capture_output=True, text=True)
+    libraries = re.findall(r"^ +Depends: (lib\S+)$", depends.stdout, re.MULTILINE)
+    return install_debian_packages(libraries)
 
 
 def _pip(*arguments: str) -> None:

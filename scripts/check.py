@@ -7,6 +7,8 @@
 Needs nothing but Python 3.11+ and a package index: it makes its own environment from `requirements-dev.lock`.
 Five commands run at a time; what one prints appears when it has ended. Tests that break networks, disks and system
 calls need root and some tools (installed where this runs as root on Debian); elsewhere they are skipped by name.
+The compat part also installs real clients below `.clients/` (with pip, npm and micromamba), nginx
+and HAProxy. A test whose program cannot be installed is skipped by name.
 """
 
 from __future__ import annotations
@@ -26,6 +28,7 @@ from typing import IO
 from _environment import (
     PYTHON,
     ROOT,
+    install_debian_libraries,
     install_debian_packages,
     is_root_on_debian,
     run_inside,
@@ -33,6 +36,7 @@ from _environment import (
     unpack_debian_program,
 )
 from _host import StealTime
+from clients import install_for_checks
 
 # Two lanes prefer commands that compute, one for each of two cores; three those whose nodes mostly wait for a timeout.
 LANES = 5
@@ -227,6 +231,20 @@ def _bring_promtool() -> None:
     say("missing here: promtool; tests that need it will be skipped, by name")
 
 
+def _bring_proxies() -> None:
+    """The reverse proxy tests run nginx and HAProxy. Installing them would start their services."""
+    for program in ("nginx", "haproxy"):
+        if shutil.which(program) or PYTHON.with_name(program).exists():
+            continue
+        if is_root_on_debian():
+            say(f"unpacking {program} into the environment")
+            if unpack_debian_program(program, package=program):
+                if install_debian_libraries(program):
+                    continue
+                PYTHON.with_name(program).unlink()
+        say(f"missing here: {program}; tests that need it will be skipped, by name")
+
+
 def _bring_tools() -> None:
     """The tests that break networks, disks and system calls are worth some packages; without them they are skipped."""
     lacking = {package for tool, package in TOOLS.items() if shutil.which(tool) is None}
@@ -263,6 +281,9 @@ def main() -> int:
     _bring_tools()
     _bring_promtool()
     chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
+    if any(part.name == "compat" for part in chosen):
+        _bring_proxies()
+        install_for_checks()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # ends the commands first
     start, steal = time.monotonic(), StealTime()
     try:

@@ -4,11 +4,12 @@
     python3 scripts/clients.py rclone boto3       some of them
     python3 scripts/clients.py --tls              over HTTPS, each told of the authority in its documented way
     python3 scripts/clients.py --virtual          with the bucket in the host name, the clients that can
+    python3 scripts/clients.py --install          only install the clients that tests/compat runs
     python3 scripts/clients.py --list             what there is
     python3 scripts/clients.py --markdown         the table of docs/clients.md
 
 Each client gets one endpoint, behind which each connection goes to the next node. It is installed below `.clients/`
-from what `tests/compat/clients/` pins (Python packages, npm, Go and Java modules, OpenTofu and litestream built from theirs) or from Debian
+from what `tests/compat/clients/` pins (Python packages, npm, conda-forge, Go and Java modules, OpenTofu and litestream built from theirs) or from Debian
 (rclone, restic, s3cmd);
 what cannot be installed is shown with the reason. A scenario ends at the first thing that is not as it must be.
 """
@@ -54,6 +55,7 @@ class Client:
     what: str  # of the scenario, for people
     prepare: Callable[[], list[str]]
     is_virtual: bool = False  # its scenario can put the bucket into the host name
+    compat: str = "aws"  # the nodes' --s3-compat
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,34 +128,52 @@ def _run(command: list[str], *, cwd: Path | None = None) -> None:
 
 
 # --- installing -------------------------------------------------------------------------------------
-def _python(group: str) -> Path:
-    """The interpreter of an environment with the packages of ``requirements/GROUP.txt``."""
-    pinned = HERE / "requirements" / f"{group}.txt"
-    home = HOME / group
-    stamp = home / "installed"
-    python = home / "bin" / "python"
-    if not stamp.exists() or stamp.read_text() != pinned.read_text():
-        shutil.rmtree(home, ignore_errors=True)
-        say(f"installing {pinned.name}")
+def _pins(group: str) -> Path:
+    return (
+        HERE / "requirements" / ("package-lock.json" if group == "javascript" else f"{group}.txt")
+    )
+
+
+def is_installed(group: str) -> bool:
+    """Whether ``.clients/GROUP`` holds the packages that are pinned for it."""
+    stamp = HOME / group / "installed"
+    return stamp.exists() and stamp.read_text() == _pins(group).read_text()
+
+
+def install(group: str) -> Path:
+    """Install a group of pinned packages if necessary, and return its directory."""
+    home, pins = HOME / group, _pins(group)
+    if is_installed(group):
+        return home
+    shutil.rmtree(home, ignore_errors=True)
+    say(f"installing the clients of {pins.name}")
+    if group == "conda":
+        channel = ("--override-channels", "-c", "conda-forge")
+        _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
+    elif group == "javascript":
+        home.mkdir(parents=True)
+        for file in (pins, pins.with_name("package.json")):
+            shutil.copy(file, home)
+        _run(["npm", "ci", "--silent", "--no-audit", "--no-fund", "--no-update-notifier"], cwd=home)
+    else:
         _run([sys.executable, "-m", "venv", str(home)])
-        _run(
-            [
-                str(python),
-                "-m",
-                "pip",
-                "-q",
-                "--disable-pip-version-check",
-                "install",
-                "-r",
-                str(pinned),
-            ]
-        )
-        stamp.write_text(pinned.read_text())
-    return python
+        pip = (str(home / "bin" / "python"), "-m", "pip", "-q", "--disable-pip-version-check")
+        _run([*pip, "install", "--no-compile", "-r", str(pins)])
+    (home / "installed").write_text(pins.read_text())
+    return home
+
+
+def install_for_checks() -> None:
+    """Install the clients that ``tests/compat/test_real_clients.py`` runs, where possible."""
+    for group in ("small", "conda", "javascript"):
+        try:
+            install(group)
+        except NotInstalled as error:
+            say(f"not installed: {error}; tests that need it will be skipped, by name")
 
 
 def python_script(script: str, group: str = "python") -> Callable[[], list[str]]:
-    return lambda: [str(_python(group)), str(SCENARIOS / script)]
+    return lambda: [str(install(group) / "bin" / "python"), str(SCENARIOS / script)]
 
 
 def shell_script(script: str, *tools: str, group: str = "") -> Callable[[], list[str]]:
@@ -162,7 +182,7 @@ def shell_script(script: str, *tools: str, group: str = "") -> Callable[[], list
     def prepare() -> list[str]:
         path = os.environ["PATH"]
         if group:
-            path = f"{_python(group).parent}:{path}"
+            path = f"{install(group) / 'bin'}:{path}"
         missing = [tool for tool in tools if shutil.which(tool, path=path) is None]
         if missing and is_root_on_debian():
             say(f"installing {', '.join(missing)}")
@@ -175,17 +195,8 @@ def shell_script(script: str, *tools: str, group: str = "") -> Callable[[], list
     return prepare
 
 
-def javascript() -> list[str]:
-    home = HOME / "javascript"
-    if shutil.which("npm") is None:
-        raise NotInstalled("npm is not here")
-    if not (home / "node_modules").exists():
-        home.mkdir(parents=True, exist_ok=True)
-        for name in ("package.json", "package-lock.json"):
-            shutil.copy(HERE / "requirements" / name, home / name)
-        say("installing npm packages")
-        _run(["npm", "ci", "--silent"], cwd=home)
-    return ["env", f"SOS_MODULES={home}", "node", str(SCENARIOS / "javascript_client.mjs")]
+def node_script(script: str) -> Callable[[], list[str]]:
+    return lambda: ["env", f"SOS_MODULES={install('javascript')}", "node", str(SCENARIOS / script)]
 
 
 def go() -> list[str]:
@@ -255,17 +266,40 @@ CLIENTS = (
     Client(name="DuckDB httpfs", what="parquet written and read by glob", prepare=python_script("duckdb_client.py")),
     Client(name="s3cmd", what="`mb sync cp mv get ls info du setacl setpolicy del rb`, parts", is_virtual=True, prepare=shell_script("s3cmd_client.sh", "s3cmd")),
     Client(name="rclone", what="1,000 files with odd names: sync and check both ways; parts, move, `rcat`, purge", is_virtual=True, prepare=shell_script("rclone_client.sh", "rclone")),
+    Client(name="mc", what="with `--s3-compat minio`: `mb mirror cp mv pipe tag share anonymous version ilm undo rm rb`", compat="minio", prepare=shell_script("mc_client.sh", "mc", "curl", group="conda")),
+    Client(name="s5cmd", what="`mb sync cp mv cat pipe presign ls rm rb`, parts, wildcards", prepare=shell_script("s5cmd_client.sh", "s5cmd", "curl", group="conda")),
+    Client(name="django-storages", what="default settings: save, open, parts, list, presigned URLs, delete", prepare=python_script("django_client.py", "small")),
     Client(name="restic", what="init, two backups, `check --read-data`, restore, forget with prune", prepare=shell_script("restic_client.sh", "restic")),
     Client(name="OpenTofu", what="state with `use_lockfile`: init, apply, a second apply kept out, plan, destroy", prepare=go_tool("opentofu_client.sh", "tofu", "github.com/opentofu/opentofu@v1.10.6", "./cmd/tofu")),
     Client(name="Terraform", what="its AWS provider: buckets, policy, ACL, ownership, public access block, versions, lifecycle, CORS, tags; no change planned after; destroy", prepare=shell_script("terraform_client.sh", "terraform", "curl")),
     Client(name="litestream", what="SQLite replicated while it is written to, restored and compared", prepare=go_tool("litestream_client.sh", "litestream", "github.com/benbjohnson/litestream@v0.5.18", "./cmd/litestream")),
-    Client(name="AWS SDK for JavaScript v3", what="parts in parallel, odd names, conditional, presigned, delete many", prepare=javascript),
+    Client(name="AWS SDK for JavaScript v3", what="parts in parallel, odd names, conditional, presigned, delete many", prepare=node_script("javascript_client.mjs")),
+    Client(name="JavaScript v3 presigner", what="default settings, region `auto`: presigned PUT, GET, DELETE and parts", prepare=node_script("javascript_presigner.mjs")),
     Client(name="AWS SDK for Go v2", what="upload manager, odd names, conditional, presigned, delete many", prepare=go),
     Client(name="AWS SDK for Java v2", what="parts, part numbers, odd names, conditional, delete many", prepare=java),
 )  # fmt: skip
 
 
 # --- running ----------------------------------------------------------------------------------------
+def client_environment(home: str, keys: tuple[str, str]) -> dict[str, str]:
+    """The variables of a client: the keys, none of the user's own settings, no outside requests."""
+    own = ("AWS_", "SOS_", "MC_", "S3_", "RCLONE_", "RESTIC_", "XDG_")
+    return {
+        **{
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(own) and not name.lower().endswith("_proxy")
+        },
+        "HOME": home,
+        "AWS_ACCESS_KEY_ID": keys[0],
+        "AWS_SECRET_ACCESS_KEY": keys[1],
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "MC_UPDATE": "off",
+        "CHECKPOINT_DISABLE": "1",  # Terraform's update check
+    }
+
+
 def run_client(
     client: Client, command: list[str], style: Style, port: int, keys: tuple[str, str], mode: str
 ) -> Outcome:
@@ -273,20 +307,14 @@ def run_client(
     started = time.monotonic()
     word = "".join(letter for letter in client.name.lower() if letter.isalnum())
     with tempfile.TemporaryDirectory(prefix="sos-client-") as work:
-        inherited = {k: v for k, v in os.environ.items() if not k.startswith(("AWS_", "SOS_"))}
         reach = style.environment(port, work)
         environment = {
-            **{k: v for k, v in inherited.items() if not k.lower().endswith("_proxy")},
+            **client_environment(work, keys),
             **reach,
             "SOS_BUCKET": f"{word}-{mode}-{time.time_ns() // 1000 % 10**9}",
             "SOS_WORK": work,
-            "HOME": work,
-            "AWS_ACCESS_KEY_ID": keys[0],
-            "AWS_SECRET_ACCESS_KEY": keys[1],
-            "AWS_DEFAULT_REGION": "us-east-1",
             "AWS_ENDPOINT_URL": reach["SOS_ENDPOINT"],
             "AWS_REGION": "us-east-1",
-            "AWS_EC2_METADATA_DISABLED": "true",
         }
         try:
             done = subprocess.run(
@@ -330,6 +358,7 @@ def main() -> None:
         "names", nargs="*", metavar="NAME", help="clients, by the start of their names"
     )
     parser.add_argument("--list", action="store_true", help="what there is")
+    parser.add_argument("--install", action="store_true", help="what tests/compat runs")
     parser.add_argument("--plain", action="store_true", help="not while a node restarts")
     parser.add_argument("--tls", action="store_true", help="over HTTPS")
     parser.add_argument("--virtual", action="store_true", help="with buckets in host names")
@@ -343,6 +372,9 @@ def main() -> None:
             say(f"{client.name:28} {client.what}")
         return
     run_inside("dev")
+    if arguments.install:
+        install_for_checks()
+        return
     sys.path.insert(0, str(ROOT))
     wanted = [
         client
@@ -355,12 +387,15 @@ def main() -> None:
     ]
     if not wanted:
         raise SystemExit("no such client; see --list")
-    outcomes = run_all(
-        wanted,
-        plain_only=arguments.plain,
-        has_tls=arguments.tls,
-        is_virtual=arguments.virtual,
-    )
+    outcomes = []
+    for compat in sorted({client.compat for client in wanted}):
+        outcomes += run_all(
+            [client for client in wanted if client.compat == compat],
+            compat=compat,
+            plain_only=arguments.plain,
+            has_tls=arguments.tls,
+            is_virtual=arguments.virtual,
+        )
     if arguments.json:
         rows = [
             {
@@ -380,7 +415,7 @@ def main() -> None:
 
 
 def run_all(
-    clients: list[Client], *, plain_only: bool, has_tls: bool, is_virtual: bool
+    clients: list[Client], *, compat: str, plain_only: bool, has_tls: bool, is_virtual: bool
 ) -> list[Outcome]:
     """Every client through the nodes in turn; then again while one of them restarts."""
     from tests.compat.clients.turns import Turns
@@ -393,7 +428,7 @@ def run_all(
 
     outcomes = []
     with tempfile.TemporaryDirectory(prefix="sos-clients-") as directory:
-        flags = ["--s3-domain", DOMAIN]
+        flags = ["--s3-domain", DOMAIN, "--s3-compat", compat]
         style = Style(is_virtual=is_virtual)
         if has_tls:
             authority, certificate, key = make_signed_certificate(Path(directory), DOMAIN)

@@ -1,4 +1,4 @@
-"""What clients send that no registry has: AWS CLI v2, s5cmd (AWS SDK for Go v1) and DuckDB's httpfs.
+"""The requests of two clients that are not run: AWS CLI v2 and DuckDB's httpfs.
 
 Written from their documentation and that of their SDKs, request by request in their order.
 """
@@ -81,24 +81,6 @@ def test_aws_cli_v2(client: RawClient, bucket: str) -> None:
     assert (head.status, head.header(TRAILER[0])) == (200, CRC64NVME)
     piece = {"Range": "bytes=0-8", "If-Match": head.header("etag") or ""}
     assert client.request("GET", f"{path}2", headers=piece | asked).body == DIGITS
-
-
-def test_s5cmd(client: RawClient, bucket: str) -> None:
-    """Its first request is unsigned: the region of the bucket, also from a refusal (``GetBucketRegion``)."""
-    client.send(f"HEAD /{bucket} HTTP/1.1\r\nHost: {client.authority}\r\n\r\n".encode())
-    found = client.receive("HEAD")
-    assert (found.status, found.header("x-amz-bucket-region")) == (403, "us-east-1")
-
-    put = client.request(
-        "PUT", f"/{bucket}/a%20b", body=DIGITS, headers={"Content-MD5": "JfnnlDI7RTiF9RgfG2JNCw=="}
-    )
-    assert put.status == 200
-    query = [("delimiter", "/"), ("list-type", "2"), ("prefix", "")]
-    assert listed(client.request("GET", f"/{bucket}", query=query)) == ["a b"]
-    whole = client.request("GET", f"/{bucket}/a%20b", headers={"Range": "bytes=0-52428799"})
-    assert (whole.status, whole.header("content-range")) == (206, "bytes 0-8/9")
-    copied = client.request("PUT", f"/{bucket}/c", headers={"x-amz-copy-source": f"{bucket}/a%20b"})
-    assert copied.status == 200
 
 
 def test_duckdb(client: RawClient, bucket: str) -> None:

@@ -1,0 +1,258 @@
+"""``--s3-compat minio``, location constraints, and the hints in the default mode's refusals."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+from functools import partial
+
+import boto3
+import pytest
+from botocore.config import Config
+
+from sos.s3.target import S3Settings
+from tests.compat.conftest import Site
+from tests.compat.raw import Credentials
+from tests.compat.test_access import ENFORCED, WRITER, ask, policy
+from tests.compat.test_multipart import refused
+from tests.integration import s3_single
+
+AWS = S3Settings()
+ANY_REGION = S3Settings(any_region=True)
+MINIO = S3Settings(minio_compat=True, superset=True, opens_new_buckets=True)
+ORIGIN = "http://localhost:3000"
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def start(tmp_path_factory):
+    """Returns a site with the given settings, a boto3 client and a new bucket."""
+    with contextlib.ExitStack() as stack:
+
+        @functools.cache
+        def serve(settings):
+            data = tmp_path_factory.mktemp("site")
+            endpoint = stack.enter_context(s3_single.serve(data, settings=settings))
+            keys = Credentials(access_key=s3_single.ACCESS_KEY, secret_key=s3_single.SECRET_KEY)
+            site = Site(urls=[f"http://127.0.0.1:{endpoint.port}"], credentials=keys)
+            s3 = boto3.client(
+                "s3",
+                endpoint_url=site.url(),
+                aws_access_key_id=keys.access_key,
+                aws_secret_access_key=keys.secret_key,
+                region_name=settings.region,
+                config=Config(signature_version="s3v4", retries={"max_attempts": 0}),
+            )
+            return site, stack.enter_context(contextlib.closing(s3))
+
+        def with_bucket(settings):
+            site, s3 = serve(settings)
+            return site, s3, site.new_bucket()
+
+        yield with_bucket
+
+
+def preflight(site, path, origin=ORIGIN):
+    headers = {
+        "Origin": origin,
+        "Access-Control-Request-Method": "PUT",
+        "Access-Control-Request-Headers": "Authorization,x-amz-date",
+    }
+    return ask(site, "OPTIONS", path, headers)
+
+
+def create_in(s3, constraint):
+    name = f"located-{next(NUMBERS)}"
+    s3.create_bucket(Bucket=name, CreateBucketConfiguration={"LocationConstraint": constraint})
+    return name
+
+
+def message(call):
+    return refused(call)[2]["Message"]
+
+
+# --- CORS -------------------------------------------------------------------------------------------
+def test_preflight_passes_without_rules(start):
+    site, _, bucket = start(MINIO)
+    for path in (f"/{bucket}/k", f"/{bucket}", "/not-created-yet", "/"):
+        response = preflight(site, path)
+        assert (response.status, response.header("access-control-allow-origin")) == (200, ORIGIN)
+        assert response.header("access-control-allow-credentials") == "true"
+        assert response.header("access-control-allow-headers") == "authorization, x-amz-date"
+        assert "PUT" in response.header("access-control-allow-methods")
+
+
+def test_responses_and_errors_carry_cors_headers_without_rules(start):
+    site, _, bucket = start(MINIO)
+    origin = {"Origin": ORIGIN}
+    with site.client() as client:
+        responses = [
+            client.request("PUT", f"/{bucket}/k", body=b"x", headers=origin),
+            client.request("GET", "/", headers=origin),
+            client.request("GET", f"/{bucket}/missing", headers=origin),
+            client.request("GET", "/no-such-bucket/k", headers=origin),
+            ask(site, "GET", f"/{bucket}/k", origin),
+        ]
+        assert client.request("GET", f"/{bucket}/k").header("access-control-allow-origin") is None
+    assert [response.status for response in responses] == [200, 200, 404, 404, 403]
+    for response in responses:
+        assert response.header("access-control-allow-origin") == ORIGIN
+        assert "ETag" in response.header("access-control-expose-headers")
+        assert "Origin" in response.header("vary")
+
+
+def test_own_cors_rules_replace_the_default(start):
+    site, s3, bucket = start(MINIO)
+    rule = {"AllowedOrigins": ["https://app"], "AllowedMethods": ["PUT"], "AllowedHeaders": ["*"]}
+    s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
+    assert preflight(site, f"/{bucket}/k", "https://app").status == 200
+    assert preflight(site, f"/{bucket}/k").status == 403
+    response = ask(site, "GET", f"/{bucket}/k", {"Origin": ORIGIN})
+    assert response.header("access-control-allow-origin") is None
+    s3.delete_bucket_cors(Bucket=bucket)
+    assert preflight(site, f"/{bucket}/k").status == 200
+    assert refused(partial(s3.get_bucket_cors, Bucket=bucket))[0] == "NoSuchCORSConfiguration"
+
+
+def test_refused_preflight_has_one_hint_whatever_the_bucket_has(start):
+    site, s3, bucket = start(AWS)
+    with_rules = site.new_bucket()
+    rule = {"AllowedOrigins": ["https://app"], "AllowedMethods": ["GET"]}
+    s3.put_bucket_cors(Bucket=with_rules, CORSConfiguration={"CORSRules": [rule]})
+    responses = [preflight(site, f"/{name}/k") for name in (bucket, with_rules, "no-such-bucket")]
+    assert {response.status for response in responses} == {403}
+    (text,) = {response.xml().findtext("Message") for response in responses}
+    assert "PutBucketCors" in text
+    assert "--s3-compat minio" in text
+
+
+# --- regions ----------------------------------------------------------------------------------------
+def test_minio_mode_accepts_the_constraint_us_east_1(start):
+    _, s3, _ = start(MINIO)
+    s3.head_bucket(Bucket=create_in(s3, "us-east-1"))
+    assert refused(partial(create_in, s3, "eu-west-1"))[0] == "InvalidLocationConstraint"
+
+
+@pytest.mark.parametrize("constraint", ["us-east-1", "eu-west-1", "auto"])
+def test_every_region_name_is_an_alias_of_the_cluster(start, constraint):
+    _, s3, _ = start(ANY_REGION)
+    name = create_in(s3, constraint)
+    assert s3.get_bucket_location(Bucket=name)["LocationConstraint"] is None
+    (listed,) = s3.list_buckets(BucketRegion=constraint, Prefix=name)["Buckets"]
+    assert (listed["Name"], listed["BucketRegion"]) == (name, constraint)
+
+
+def test_fixed_region_refuses_other_constraints_with_a_hint(start):
+    _, s3, _ = start(AWS)
+    for constraint in ("us-east-1", "eu-west-1"):
+        code, status, error = refused(partial(create_in, s3, constraint))
+        assert (code, status) == ("InvalidLocationConstraint", 400)
+        assert "--s3-any-region" in error["Message"]
+    assert s3.list_buckets(BucketRegion="eu-west-1")["Buckets"] == []
+
+
+# --- owners -----------------------------------------------------------------------------------------
+@pytest.mark.parametrize("settings", [AWS, MINIO], ids=["aws", "minio"])
+def test_owners_have_a_display_name_only_in_minio_mode(start, settings):
+    _, s3, bucket = start(settings)
+    key = "<ID>abc</ID>"
+    target = {"Bucket": bucket, "Key": key}
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.delete_object(**target)
+    s3.put_object(**target)
+    upload_id = s3.create_multipart_upload(**target)["UploadId"]
+    versions = s3.list_object_versions(Bucket=bucket)
+    upload = s3.list_multipart_uploads(Bucket=bucket)["Uploads"][0]
+    parts = s3.list_parts(**target, UploadId=upload_id)
+    acls = [s3.get_bucket_acl(Bucket=bucket), s3.get_object_acl(**target)]
+    listed = s3.list_objects(Bucket=bucket)["Contents"][0]
+    owned = [
+        *(s3.list_buckets(), listed, upload, parts, *acls),
+        *(versions["Versions"][0], versions["DeleteMarkers"][0]),
+        s3.list_objects_v2(Bucket=bucket, FetchOwner=True)["Contents"][0],
+    ]
+    accounts = [each["Owner"] for each in owned] + [upload["Initiator"], parts["Initiator"]]
+    accounts += [acl["Grants"][0]["Grantee"] for acl in acls]
+    (name,) = {account.get("DisplayName") for account in accounts}
+    assert bool(name) is settings.minio_compat
+    assert listed["Key"] == key
+    acl = {"Owner": acls[0]["Owner"], "Grants": acls[0]["Grants"]}
+    s3.put_bucket_acl(Bucket=bucket, AccessControlPolicy=acl)
+
+
+# --- documents --------------------------------------------------------------------------------------
+def test_minio_spellings_of_documents_need_minio_mode(start):
+    def calls(settings):
+        _, s3, bucket = start(settings)
+        rules = {"Rules": [{"Status": "Enabled", "Expiration": {"Days": 1}}]}  # without a Filter
+        text = policy(bucket, Effect="Deny").replace('{"Version"', '{"ID": "a", "Version"')
+        return (
+            partial(
+                s3.put_bucket_lifecycle_configuration, Bucket=bucket, LifecycleConfiguration=rules
+            ),
+            partial(s3.put_bucket_policy, Bucket=bucket, Policy=text),
+        )
+
+    for call in calls(AWS):
+        assert "--s3-compat minio" in message(call)
+    for call in calls(MINIO):
+        call()
+
+
+@pytest.mark.parametrize(("settings", "status"), [(AWS, 204), (MINIO, 200)], ids=["aws", "minio"])
+def test_status_of_put_bucket_tagging(start, settings, status):
+    _, s3, bucket = start(settings)
+    done = s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    assert done["ResponseMetadata"]["HTTPStatusCode"] == status
+
+
+# --- public access ----------------------------------------------------------------------------------
+def test_new_bucket_accepts_public_acls_and_policies_in_minio_mode(start):
+    site, s3, bucket = start(MINIO)
+    s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
+    s3.put_object(Bucket=bucket, Key="private", Body=b"b")
+    assert ask(site, "GET", f"/{bucket}/public").body == b"a"
+    assert ask(site, "GET", f"/{bucket}/private").status == 403
+    block = {"IgnorePublicAcls": True}
+    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
+    s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
+    assert ask(site, "GET", f"/{bucket}/public").status == 403
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket))
+    assert ask(site, "GET", f"/{bucket}/private").body == b"b"
+
+
+def test_following_the_hints_lifts_the_refusals(start):
+    _, s3, bucket = start(AWS)
+    put_object = partial(s3.put_object, Bucket=bucket, Key="k", ACL="public-read")
+    put_acl = partial(s3.put_bucket_acl, Bucket=bucket, ACL="public-read")
+    put_policy = partial(s3.put_bucket_policy, Bucket=bucket, Policy=policy(bucket))
+    for call in (put_object, put_acl):
+        assert "PutBucketOwnershipControls" in message(call)
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=WRITER)
+    create = partial(s3.create_bucket, Bucket="public-from-the-start", ACL="public-read")
+    for call in (put_object, put_acl, put_policy, create):
+        assert "DeletePublicAccessBlock" in message(call)
+        assert "--s3-new-bucket-acl open" in message(call)
+    s3.delete_public_access_block(Bucket=bucket)
+    for call in (put_object, put_acl, put_policy):
+        call()
+    enforce = partial(s3.put_bucket_ownership_controls, Bucket=bucket, OwnershipControls=ENFORCED)
+    assert "PutBucketAcl" in message(enforce)
+    s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    enforce()
+
+
+def test_only_the_owner_learns_the_cause_of_a_refusal(start):
+    site, s3, bucket = start(AWS)
+    denying = site.new_bucket()
+    s3.put_bucket_policy(Bucket=denying, Policy=policy(denying, "s3:PutObject", Effect="Deny"))
+    assert "DeleteBucketPolicy" in message(partial(s3.put_object, Bucket=denying, Key="k"))
+    acl = {"x-amz-acl": "public-read"}
+    for name in (bucket, denying, "no-such-bucket"):
+        for response in (
+            ask(site, "PUT", f"/{name}/k", acl),
+            ask(site, "PUT", f"/{name}?acl", acl),
+            ask(site, "PUT", f"/{name}?policy", body=policy(name).encode()),
+        ):
+            assert (response.status, response.xml().findtext("Message")) == (403, "Access Denied")
