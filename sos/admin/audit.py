@@ -6,7 +6,7 @@ import json
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.admin.authentication import ROTATE_ROOT_PATH, Caller
+from sos.admin.authentication import ROTATE_ROOT_PATH, Caller, NotAuthenticated
 from sos.telemetry import Seldom, log
 
 if TYPE_CHECKING:
@@ -64,17 +64,17 @@ class AuditLog:
         if request.path != "/member" or not self._is_repeated_poll(line):
             log.info("admin.action", **line)
 
-    def refusal(self, request: Request, *, status: int, why: str, access_key: str = "") -> None:
+    def refusal(self, request: Request, error: NotAuthenticated, *, status: int) -> None:
         """Log a request that was not authenticated: once a minute per client, action and cause."""
         action = _ACTIONS.get((request.method, request.path), _UNKNOWN)[0]
         self._seldom.warning(
             "admin.refused",
-            f"{request.client} {action} {access_key} {why}",
+            f"{request.client} {action} {error.access_key} {error}",
             action=action,
-            access_key=access_key,
+            access_key=error.access_key,
             client=request.client,
             status=status,
-            why=why,
+            why=str(error),
         )
 
     def _is_repeated_poll(self, line: dict[str, Any]) -> bool:

@@ -1,7 +1,7 @@
 """Decides which credential signed an admin request, and whether it is still valid.
 
-A node's catalog may be stale, so a read barrier precedes the decision. Without a majority, requests
-that change no data are decided by the local catalog, and all others are refused as unavailable.
+A node's catalog may be stale, so a read barrier precedes the decision. Without a majority, the local
+catalog decides who may list damaged objects, and all other requests are refused as unavailable.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 from sos.admin import directory_proof
 from sos.admin.proof import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, Proof
 from sos.cluster_key import plain_key
-from sos.errors import Unavailable
 
 if TYPE_CHECKING:
     from sos.admin.http import Request
@@ -22,7 +21,6 @@ if TYPE_CHECKING:
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # in a warning of the status
-_WORK_WITHOUT_MAJORITY: Final = ("/scrub", "/damaged")
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8
 
@@ -61,12 +59,20 @@ class Caller:
     access_key: str = ""
 
 
-class Forbidden(Exception):
-    """A request has no valid credential. ``access_key``: the revoked key that signed it, if any."""
+class NotAuthenticated(Exception):
+    """A request is refused. ``access_key``: the root key that signed it, if that is known."""
 
     def __init__(self, message: str, access_key: str = "") -> None:
         super().__init__(message)
         self.access_key = access_key
+
+
+class Forbidden(NotAuthenticated):
+    """The request has no valid credential."""
+
+
+class Unconfirmed(NotAuthenticated):
+    """This node cannot tell now whether the credential is valid."""
 
 
 class RootSource(Protocol):
@@ -90,7 +96,7 @@ class Authenticator:
         self._unverified_waiters = 0
 
     async def authenticate(self, request: Request, source: RootSource) -> Caller:
-        """Use up the request's challenge and return its signer. Raises: Forbidden, Unavailable."""
+        """Use up the request's challenge and return its signer. Raises: NotAuthenticated."""
         headers = request.headers
         if CHALLENGE_HEADER not in headers:
             raise Forbidden(_OLDER_CLIENT if SIGNATURE_HEADER in headers else _NOT_PROVED)
@@ -102,8 +108,8 @@ class Authenticator:
             await self._catch_up_for_unverified(source)
         elif request.path != "/member":  # the leader checks the key again, after its own barrier
             is_current = await source.catch_up()
-            if not is_current and request.path not in _WORK_WITHOUT_MAJORITY:
-                raise Unavailable(_UNCONFIRMED)
+            if not is_current and request.path != "/damaged":
+                raise Unconfirmed(_UNCONFIRMED, caller.access_key)
         caller = self._signer(request, source.root_key())
         if caller is None:
             raise Forbidden(_UNKNOWN_SIGNER)
@@ -112,13 +118,13 @@ class Authenticator:
         return caller
 
     async def _catch_up_for_unverified(self, source: RootSource) -> None:
-        """Raises: Unavailable."""
+        """Raises: Unconfirmed."""
         if self._unverified_waiters >= _UNVERIFIED_WAITERS_MAX:
-            raise Unavailable("too many requests with an unknown signature are waiting: try again")
+            raise Unconfirmed("too many requests with an unknown signature are waiting: try again")
         self._unverified_waiters += 1
         try:
             if not await source.catch_up():
-                raise Unavailable(f"this node does not know that root secret key; {_UNCONFIRMED}")
+                raise Unconfirmed(f"this node does not know that root secret key; {_UNCONFIRMED}")
         finally:
             self._unverified_waiters -= 1
 

@@ -15,7 +15,14 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, NoReturn, Protocol
 
 from sos.admin.audit import AuditLog
-from sos.admin.authentication import ROTATE_ROOT_PATH, Authenticator, Caller, Forbidden, RootSource
+from sos.admin.authentication import (
+    ROTATE_ROOT_PATH,
+    Authenticator,
+    Caller,
+    Forbidden,
+    RootSource,
+    Unconfirmed,
+)
 from sos.admin.http import HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_PATH, Challenges
 from sos.clock import Clock, IdSource
@@ -208,11 +215,11 @@ class AdminServer:
         try:
             caller = await self._authenticator.authenticate(request, keys)
         except Forbidden as error:
-            self._audit.refusal(request, status=403, why=str(error), access_key=error.access_key)
+            self._audit.refusal(request, error, status=403)
             return _json(403, {"error": str(error)})
-        except Unavailable as error:
-            self._audit.refusal(request, status=503, why=str(error))
-            raise
+        except Unconfirmed as error:
+            self._audit.refusal(request, error, status=503)
+            return _json(503, {"error": str(error)}, ("Retry-After", "1"))
         response = await self._answer(request, self._carry_out(request, keys, caller))
         self._audit.action(request, caller, response)
         if response.status != 200:

@@ -17,6 +17,7 @@ from sos.admin.client import (
     ANSWER_S_MAX,
     AdminRefused,
     AdminUnreachable,
+    ask,
     ask_document,
     for_terminal,
 )
@@ -29,6 +30,7 @@ from sos.errors import OTHER_COPIES_ADVICE
 _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second
 _AWAY_S_MAX: Final = 20.0  # the asked node answers again within this if it only restarts
+_LEADERLESS_S_MAX: Final = 20.0
 _QUIET_S: Final = 5.0
 _BEGIN_S: Final = 5.0  # who is heard, and does not know the request by then, has missed it
 _MIB: Final = 1024 * 1024
@@ -67,7 +69,7 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
                     console.print(_unreadable(row), soft_wrap=True, markup=False)
         return
     secret = root_secret(data)
-    begun = ask_document(admin, "POST", "/scrub", body={}, root_secret_key=secret)
+    begun = _begin(admin, secret)
     rows = _follow(console, admin, begun["request"], secret)
     _name_objects(rows, admin, data)
     problems = _problems(rows, begun["request"])
@@ -79,6 +81,18 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
             console.print(for_terminal(problem), soft_wrap=True, markup=False)
     if problems:
         raise SystemExit(1)
+
+
+def _begin(admin: Address, secret: str) -> dict[str, Any]:
+    """Start the scrub. The node needs a leader to check the secret, so wait for an election."""
+    deadline_s = time.monotonic() + _LEADERLESS_S_MAX
+    while True:
+        answer = ask(admin, "POST", "/scrub", body={}, root_secret_key=secret)
+        if answer.status == 200:
+            return dict(answer.body)
+        if answer.status != 503 or answer.field("needs_person") or time.monotonic() > deadline_s:
+            fail(f"the node at {admin} answered {answer.status}: {answer.words}")
+        time.sleep(_ASK_S)
 
 
 def _ask(admin: Address, timeout_s: float = ANSWER_S_MAX) -> dict[str, Any]:

@@ -94,14 +94,28 @@ def test_lagging_node_accepts_the_new_secret():
     assert status(Node(core=Follower(secret_key="rotated")), "GET", "/keys", "rotated") == 200
 
 
-def test_node_without_majority_serves_only_what_changes_no_data():
+def test_node_without_majority_only_lists_damaged_objects():
     node = Node(core=Follower(has_majority=False))
-    assert status(node, "POST", "/scrub") == status(node, "GET", "/damaged") == 200
+    assert status(node, "GET", "/damaged") == 200
+    assert status(node, "POST", "/scrub") == 503
     assert status(node, "POST", "/keys") == status(node, "POST", "/keys/rotate-root") == 503
     assert status(node, "GET", "/damaged", "wrong") == 503
 
     node.core.root = replace(node.core.root, enabled=False)
     assert status(node, "POST", "/scrub") == status(node, "POST", "/member") == 403
+
+
+def test_scrub_waits_for_an_election():
+    node = Node(core=Follower(has_majority=False))
+    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "00ff", "is_done": True}
+    node.core.scrub_states = lambda: [done]
+
+    async def electing(request):
+        response = await node.serve(request)
+        node.core.has_majority |= response.status == 503
+        return response
+
+    assert command(electing, "scrub --now", SOS_ROOT_SECRET_KEY=_ROOT).exit_code == 0
 
 
 def test_other_credentials_are_good_only_for_rotating_root(data):
