@@ -94,6 +94,7 @@ def test_access_keys_live_through_the_log(cluster: Cluster) -> None:
 
     rows = {row["access_key"]: row for row in json.loads(listed.stdout)}
     assert rows[access] == {
+        "access": "admin",
         "access_key": access,
         "root": False,
         "enabled": True,
