@@ -29,6 +29,7 @@ from sos.config import Address, Config, load
 from sos.data_path import check_data_path
 from sos.errors import EXIT_FULL, StartRefused
 from sos.launcher import SystemLauncher, prepare_directory
+from sos.root_keys import RootPair, read_file
 from sos.supervisor import Node, NodePhase, RoomWaits, Supervision
 
 _READY_S_MAX: Final = 120.0
@@ -51,12 +52,6 @@ _PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "
 Walk = Callable[["DemoControl"], int]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RootKeys:
-    access_key: str
-    secret_key: str
-
-
 class DemoControl:
     """What a script may do with a running demo; callable from its own thread."""
 
@@ -72,14 +67,9 @@ class DemoControl:
         """The S3 address of node ``number`` (from 1)."""
         return self.nodes[number - 1].config.s3.listen
 
-    def root_keys(self) -> RootKeys:
+    def root_keys(self) -> RootPair:
         """The cluster's root keys, as node 1 wrote them."""
-        path = os.path.join(self.nodes[0].config.node.data, "root-keys")
-        with open(path, encoding="utf-8") as stream:
-            rows = dict(line.strip().split("=", 1) for line in stream)
-        return RootKeys(
-            access_key=rows["SOS_ROOT_ACCESS_KEY"], secret_key=rows["SOS_ROOT_SECRET_KEY"]
-        )
+        return read_file(self.nodes[0].config.node.data)
 
     def kill(self, number: int) -> None:
         """SIGKILL to every process of the node; it stays dead until ``bring_back``."""

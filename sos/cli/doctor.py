@@ -13,6 +13,7 @@ import click
 from rich.console import Console
 
 from sos import __version__
+from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.admin.client import AdminUnreachable, WaitsForRoom
 from sos.cli.options import admin_option
 from sos.cli.status import copy_of, fetch
@@ -169,6 +170,9 @@ def _cluster(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _of_warning(warning: str) -> Finding:
+    if ROOT_REVOKED_WORDS in warning:
+        do = "run `sos key rotate-root --data DIR` on a node, or give it the cluster key"
+        return Finding(severity=Severity.AT_RISK, what=warning, do=do)
     if KEPT_WORDS in warning:
         do = "delete it when nobody needs it any more"
         return Finding(severity=Severity.NOTE, what=warning, do=do)
