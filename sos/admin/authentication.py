@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from sos.catalog.model import AccessKeyRecord
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
+# Stands for the access key of a member change that the data directory signed. No key has this id.
+DIRECTORY_SIGNER: Final = "!data-directory"
 ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # in a warning of the status
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8
@@ -43,7 +45,7 @@ _UNCONFIRMED: Final = (
 
 
 class Credential(enum.StrEnum):
-    """What signed a request. Only the root key is accepted for anything but its own rotation."""
+    """What signed a request. See ``Authenticator._secrets`` for where each is accepted."""
 
     ROOT_KEY = "root-key"
     CLUSTER_KEY = "cluster-key"
@@ -151,9 +153,12 @@ class Authenticator:
         """The secrets that may sign ``request``."""
         # First, so that a revoked root secret is refused even if it equals the cluster key.
         yield Credential.ROOT_KEY, root.secret_key
-        if (request.method, request.path) != ("POST", ROTATE_ROOT_PATH):
+        is_rotation = (request.method, request.path) == ("POST", ROTATE_ROOT_PATH)
+        # A lost member of an older release blocks the rotation, so its removal must not need one.
+        is_rescue = (request.method, request.path) == ("POST", "/member") and not root.enabled
+        if not (is_rotation or is_rescue):
             return
-        if self._cluster_key:
+        if is_rotation and self._cluster_key:
             yield Credential.CLUSTER_KEY, self._cluster_key
         challenge = request.headers[CHALLENGE_HEADER]
         if secret := directory_proof.read_secret(self._directory, challenge):

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 from sos.admin.audit import AuditLog
 from sos.admin.authentication import (
+    DIRECTORY_SIGNER,
     ROTATE_ROOT_PATH,
     Authenticator,
     Caller,
@@ -238,7 +239,9 @@ class AdminServer:
                 return _json(200, {row["name"]: row.get(_OBJECTS, []) for row in rows})
             if request.path != "/member":
                 return await self._keys(keys, caller, route, document)
-            answer = await self._handler.change_members(document, caller.access_key)
+            answer = await self._handler.change_members(
+                document, caller.access_key or DIRECTORY_SIGNER
+            )
         except ValueError as error:
             return _json(400, {"error": str(error)})
         if answer is None:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -15,7 +17,8 @@ from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, ask
+from sos.admin.client import AdminUnreachable, ask, ask_signed
+from sos.admin.directory_proof import placed_secret
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
@@ -164,7 +167,7 @@ def _change(
             answered_at = led_at = moved_at = time.monotonic()
             while True:
                 try:
-                    answer = _ask(admin, secret, document)
+                    answer = _ask(admin, secret, data, document)
                     answered_at = time.monotonic()
                 except AdminUnreachable as error:
                     if not has_worked or time.monotonic() - answered_at > _SILENT_S_MAX:
@@ -203,11 +206,16 @@ def _change(
     click.echo(f"{what}: {answer['reason']}")
 
 
-def _ask(admin: Address, secret: str, document: dict[str, Any]) -> dict[str, Any]:
+def _ask(admin: Address, secret: str, data: str | None, document: dict[str, Any]) -> dict[str, Any]:
     """What the node says now. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
     answer = ask(
         admin, "POST", "/member", body=document, root_secret_key=secret, timeout_s=_ANSWER_S_MAX
     )
+    if answer.status == 403 and data is not None:  # the root key may be revoked
+        payload, source = json.dumps(document).encode(), partial(placed_secret, data)
+        with suppress(OSError):  # the first refusal says more
+            again = ask_signed(admin, "POST", "/member", payload, source, timeout_s=_ANSWER_S_MAX)
+            answer = answer if again.status == 403 else again
     if not isinstance(answer.body, dict):
         fail(f"the node at {admin} answered {answer.status}: {answer.words}")
     if answer.status == 503:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos import root_keys
-from sos.admin.authentication import ROOT_REVOKED_WORDS
+from sos.admin.authentication import DIRECTORY_SIGNER, ROOT_REVOKED_WORDS
 from sos.catalog.model import AccessKeyId, AccessKeyRecord
 from sos.clock import Clock
 from sos.config import Secrets
@@ -61,8 +61,11 @@ class RootKey:
         """Whether this node's catalog has ``access_key`` as its root key, and not revoked.
 
         An empty id stands for the first root key: release 0.2.0 accepts no other, and sends no id.
+        A node's data directory may sign in place of a revoked root key.
         """
         root = self.current()
+        if access_key == DIRECTORY_SIGNER:
+            return not root.enabled
         signer = access_key or self._member.record.root_access_key
         return root.enabled and root.access_key == signer
 

@@ -102,6 +102,7 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
     presigned = not headers.get("authorization")
     if presigned:
         headers = query_headers(head) | headers
+        _refuse_unsigned_values(head, headers)
         access_key, signature, dates = _parse_query(head.params, now_ms)
     else:
         access_key, signature, dates = _parse_header(head, now_ms)
@@ -123,6 +124,17 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
             for query in queries
         ),
     )
+
+
+def _refuse_unsigned_values(head: RequestHead, signed: Mapping[str, str]) -> None:
+    """The signature covers one value of each ``x-amz-*`` name. Raises: AccessDenied for another.
+
+    An empty signed value counts as not set, so a second value would take effect unsigned.
+    """
+    for name, value in head.query:
+        lower = name.lower()
+        if lower.startswith("x-amz-") and value.strip() != signed[lower]:
+            raise AccessDenied(message=f"The request has two different values for '{lower}'.")
 
 
 def _parse_header(head: RequestHead, now_ms: int) -> tuple[str, str, list[str]]:

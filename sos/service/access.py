@@ -207,10 +207,39 @@ class CatalogAccess:
             if (name := _storage_class(command)) != STANDARD_CLASS:
                 raise StorageClassNotYet(str(error), name) from error
             raise
+        except NotAllowed as denial:
+            result = await self.saved_result(attempt, denial)
         hit("ack.before_send")
         # Only these results say where they stand; another write is placed by the log itself.
         SERVED_INDEX.set(result.commit_index if isinstance(result, Stored) else 0)
         return result
+
+    async def saved_result(self, attempt: Attempt | None, denial: NotAllowed) -> Result:
+        """The result of an earlier attempt of a call that is denied now. Raises: ``denial``.
+
+        A write can cause the denial of its own retry: once it has deleted a key, a caller who may
+        not list the bucket is denied instead of learning that the key is missing.
+        """
+
+        def query(view: View) -> Result | None:
+            assert attempt is not None
+            saved = view.invocation(attempt.fingerprint)
+            if saved is None or attempt.now_ms >= saved.expires_ms:
+                return None
+            return saved.result if self.lookups.may_ask(view, attempt.access_key) else None
+
+        result = None if attempt is None else await self.read_unauthorized(query)
+        if result is None:
+            raise denial
+        return result
+
+    async def read_unauthorized(self, query: Callable[[View], T]) -> T:
+        """As ``read``, but without authorizing the request in the view."""
+        token = ADMISSION.set(None)
+        try:
+            return await self.read(query)
+        finally:
+            ADMISSION.reset(token)
 
     def _send(self, command: Command, attempt: Attempt | None) -> Awaitable[Result]:
         if attempt is None:

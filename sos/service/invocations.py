@@ -24,7 +24,7 @@ from sos.packing import pack
 
 if TYPE_CHECKING:
     from sos.catalog.commands import DeleteEntry
-    from sos.catalog.model import WriteCondition
+    from sos.catalog.model import AccessKeyId, WriteCondition
     from sos.service.requests import (
         CompleteRequest,
         CopyRequest,
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 class Attempt(NamedTuple):
     """One attempt of the call with this fingerprint, made at ``now_ms``."""
 
+    access_key: AccessKeyId
     fingerprint: bytes
     now_ms: int
 
@@ -58,7 +59,7 @@ def of_put(request: PutRequest, digests: UploadDigests, now_ms: int) -> Attempt 
         request.lock and lock_fields(request.lock),
     )
     prefix = put_prefix(request.invocation, request.target, request.condition)
-    return Attempt(prefix + content, now_ms)
+    return Attempt(request.target.access_key, prefix + content, now_ms)
 
 
 def of_copy(request: CopyRequest, now_ms: int) -> Attempt | None:
@@ -74,7 +75,7 @@ def of_copy(request: CopyRequest, now_ms: int) -> Attempt | None:
         request.storage_class,
     )
     prefix = _head(request.invocation, "copy", request.target, request.condition)
-    return Attempt(prefix + content, now_ms)
+    return Attempt(request.target.access_key, prefix + content, now_ms)
 
 
 def of_complete(request: CompleteRequest, now_ms: int) -> Attempt | None:
@@ -88,7 +89,7 @@ def of_complete(request: CompleteRequest, now_ms: int) -> Attempt | None:
         request.size_bytes,
     )
     prefix = _head(request.invocation, "complete", request.target, request.condition)
-    return Attempt(prefix + content, now_ms)
+    return Attempt(request.target.access_key, prefix + content, now_ms)
 
 
 def of_delete(
@@ -104,7 +105,11 @@ def of_delete(
     if invocation is None:
         return None
     rows = [(entry.key, entry.etag, entry.version_id, entry.version) for entry in entries]
-    return Attempt(_head(invocation, "delete", target, condition) + _digest(rows, bypasses), now_ms)
+    return Attempt(
+        target.access_key,
+        _head(invocation, "delete", target, condition) + _digest(rows, bypasses),
+        now_ms,
+    )
 
 
 def _head(

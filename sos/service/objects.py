@@ -21,7 +21,7 @@ from sos.catalog.commands import (
 )
 from sos.catalog.model import ALWAYS, WriteCondition
 from sos.catalog.rules.conditions import without_future, write_refusal
-from sos.errors import Corruption
+from sos.errors import Corruption, NotAllowed
 from sos.failpoints import hit
 from sos.limits import COMMIT_S_MAX, INLINE_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.service import invocations
@@ -96,20 +96,25 @@ class ObjectService(ObjectReader):
         """
         writer = (target.access_key, target.bucket)
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
+        prefix = invocation and invocations.put_prefix(invocation, target, condition)
         if invocation is not None and (is_small or not invocation.is_first_attempt):
-            condition, invocation = ALWAYS, None
+            condition = ALWAYS
         if is_small and condition is ALWAYS and writer in self._writers:
             return None
 
-        def query(view: View) -> Rejection | None:
-            is_repeat = invocation is not None and view.has_invocation(
-                invocations.put_prefix(invocation, target, condition)
-            )
-            return _judge_early(
-                view, self._access.lookups, target, ALWAYS if is_repeat else condition
-            )
+        def is_repeat(view: View) -> bool:
+            return prefix is not None and view.has_invocation(prefix)
 
-        return await self._access.check(query)
+        def query(view: View) -> Rejection | None:
+            checked = ALWAYS if is_repeat(view) else condition
+            return _judge_early(view, self._access.lookups, target, checked)
+
+        try:
+            return await self._access.check(query)
+        except NotAllowed:
+            if prefix is not None and await self._access.read_unauthorized(is_repeat):
+                return None  # the proposal returns the saved result or the denial
+            raise
 
     async def check_bucket(self, access_key: AccessKeyId, bucket: str) -> Rejection | None:
         """Why any write into ``bucket`` would be refused now; ``None``: go on."""
@@ -278,6 +283,13 @@ class ObjectService(ObjectReader):
         Bytes that were uploaded in parts, or that need another checksum, are read beforehand: they count only if apply
         still finds that version of the source. Raises: Corruption, if no member has them.
         """
+        try:
+            return await self._copy(request)
+        except NotAllowed as denial:
+            attempt = invocations.of_copy(request, self._clock.wall_ms())
+            return await self._access.saved_result(attempt, denial)
+
+    async def _copy(self, request: CopyRequest) -> Result:
         self._bodies.check_room()
         if request.algorithm is None:
             await self._check_source(request.source)

@@ -186,6 +186,16 @@ def test_the_holder_of_a_v2_url_cannot_add_parameters(store, v2, added):
     assert store.read() == b"old"
 
 
+def test_the_holder_of_a_v2_url_cannot_replace_an_empty_signed_value(store, v2):
+    url = presign(v2, "put_object", store, Tagging="")
+    replaced = url.replace("x-amz-tagging=", "x-amz-tagging=a%3Db")
+
+    assert store.send("PUT", f"{url}&x-amz-tagging=a%3Db", b"new").status == 403
+    assert store.send("PUT", replaced, b"new", {"x-amz-tagging": ""}).status == 403
+    assert store.read() == b"old"
+    assert store.send("PUT", url, b"new").status == 200
+
+
 def test_the_holder_of_a_v2_url_cannot_add_headers_or_change_the_bucket(store, v2):
     url = presign(v2, "put_object", store)
     for headers in ({"x-amz-acl": "public-read"}, {"host": f"other.{DOMAIN}"}):

@@ -1,5 +1,6 @@
 """boto3 with its default retries, behind a proxy that loses responses and changes the node."""
 
+import json
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -11,17 +12,18 @@ from botocore.exceptions import ClientError
 
 from tests.faults.dropping_proxy import DroppingProxy
 from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.integration.test_root_rotation import run
 
 SMALL, LARGE = b"me", bytes(300_000)
 
 
-def connect(endpoint, **config):
+def connect(endpoint, access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY, **config):
     return closing(
         boto3.client(
             "s3",
             endpoint_url=endpoint,
-            aws_access_key_id=ROOT_ACCESS_KEY,
-            aws_secret_access_key=ROOT_SECRET_KEY,
+            aws_access_key_id=access_key,
+            aws_secret_access_key=secret_key,
             region_name="us-east-1",
             config=Config(**config),
         )
@@ -173,6 +175,33 @@ def test_only_an_identical_request_is_a_repeat(cluster, at, body):
         assert client.put_object(**request | {"Key": "other"})["VersionId"] != first["VersionId"]
         swapped = client.put_object(**at, Body=body, IfMatch=first["ETag"])
         assert swapped["VersionId"] != first["VersionId"]
+
+
+def test_retries_of_a_caller_who_may_not_learn_that_a_key_is_missing(cluster, proxy, direct, at):
+    def admin(words):
+        done = run(cluster.nodes[0], f"{words} --json", SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY)
+        return json.loads(done.stdout)
+
+    grant = {
+        "Effect": "Allow",
+        "Principal": {"AWS": admin("account create guest")["number"]},
+        "Action": ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"],
+        "Resource": f"arn:aws:s3:::{at['Bucket']}/*",
+    }
+    direct.put_bucket_policy(Bucket=at["Bucket"], Policy=json.dumps({"Statement": [grant]}))
+    key, source = admin("key create --account guest"), {**at, "Key": "staged"}
+    direct.put_object(**source, Body=SMALL)
+    with connect(proxy.endpoint, key["access_key"], key["secret_key"]) as guest:
+        proxy.drop_next_response(meanwhile=lambda: direct.delete_object(**source))
+        copied = retried(guest.copy_object(**at, CopySource=source, IfNoneMatch="*"))
+        etag = copied["CopyObjectResult"]["ETag"]
+        proxy.drop_next_response()
+        retried(guest.delete_object(**at, IfMatch=etag))
+        guest.put_object(**at, Body=SMALL)
+        proxy.drop_next_response(meanwhile=lambda: direct.delete_object(**at))
+        retried(guest.put_object(**at, Body=LARGE, IfMatch=etag))
+
+        assert error_of(guest.delete_object, **at, IfMatch=etag)["Code"] == "AccessDenied"
 
 
 def test_thirty_concurrent_acl_changes_succeed(cluster, direct, at):

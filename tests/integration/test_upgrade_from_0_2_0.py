@@ -1,8 +1,9 @@
 """The features of level 7 during and after a rolling upgrade from 0.2.0."""
 
 from tests.faults.dropping_proxy import DroppingProxy
-from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.cluster import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.integration.releases import RELEASE_0_2_0, checkout
+from tests.integration.test_root_rotation import rotate, run
 from tests.integration.test_sdk_retries import connect, error_of, retried
 
 BUCKET = "upgrade"
@@ -47,3 +48,22 @@ def test_conditional_writes_and_storage_classes_wait_for_the_last_member(tmp_pat
 
             assert first.status()["level"] == 7
             assert s3.head_object(Bucket=BUCKET, Key="cool")["StorageClass"] == "STANDARD_IA"
+
+
+def test_lost_old_member_can_be_removed_while_root_is_revoked(tmp_path):
+    (tmp_path / "old").mkdir()
+    with Cluster(tmp_path) as cluster:
+        node, _, lost = cluster.nodes
+        lost.program = checkout(RELEASE_0_2_0, tmp_path / "old")
+        cluster.start()
+        cluster.wait_in_sync()
+        assert run(node, f"key revoke {ROOT_ACCESS_KEY} --data {node.data}").exit_code == 0
+        lost.kill()
+        cluster.wait_ready(cluster.nodes[:2])
+        assert run(node, f"key rotate-root --data {node.data}").exit_code == 1
+        assert run(node, "member remove n3", SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY).exit_code == 1
+
+        removed = run(node, f"member remove n3 --data {node.data}")
+
+        assert removed.exit_code == 0, removed.output
+        assert rotate(node, f"--data {node.data}").access_key != ROOT_ACCESS_KEY

@@ -165,7 +165,6 @@ PURE = frozenset(
         "sos.cluster_key",
         "sos.s3.empty_values",
         "sos.s3.copy_source",
-        "sos.cluster_key",
         "sos.text_input",
         "sos.s3.unknown_parameters",
         "sos.s3.signature_context",
