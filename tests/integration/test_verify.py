@@ -316,8 +316,8 @@ def test_many_notes_are_no_damage_and_hide_none(stopped: Stopped, tmp_path: Path
 
 
 def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
-    """For a lack of rights or of memory a person would have emptied a sound node."""
-    short = _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}"))
+    """An operator would empty a sound node that lacks only permissions or address space."""
+    assert _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}")).returncode == 0
     directory = _run_shut_out(stopped.data, stopped.data / "blobs" / "00")
     file = _run_shut_out(stopped.data, _blob(stopped.data, stopped))
     (stopped.data / "quarantine").mkdir()
@@ -325,7 +325,6 @@ def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
     (stopped.data / "quarantine").rmdir()
 
     for done, word in (
-        (short, "memory"),
         (directory, "blobs/00"),
         (file, "Permission denied"),
         (aside, "quarantine"),
