@@ -22,7 +22,6 @@ from sos.catalog.commands import (
     AbortUpload,
     Command,
     CompleteUpload,
-    ConditionalWrite,
     CopyObject,
     CreateAccessKey,
     CreateAccount,
@@ -398,7 +397,14 @@ seventh_level = st.one_of(
         Idempotent,
         fingerprint=st.sampled_from([bytes(32), b"\xff" * 32]),
         now_ms=numbers,
-        write=(second_level | third_level).filter(lambda one: isinstance(one, ConditionalWrite)),
+        write=st.builds(
+            DeleteObject,
+            access_key=access_keys,
+            bucket=st.just("b"),
+            key=keys,
+            condition=conditions,
+            modified_ms=numbers,
+        ),
     ),
 )
 
