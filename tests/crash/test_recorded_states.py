@@ -27,7 +27,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> list[Operation]:
 
 
 @pytest.mark.timeout(SECONDS + 240)
-def test_every_crash_state_recovers(recording: list[Operation]) -> None:
+def test_a_node_recovers_from_every_crash_state(recording: list[Operation]) -> None:
     """P1 P9 P11 P12 P22: a node starts on whatever a crash left, with all that it had promised."""
     tried = try_states(recording, share=SHARE, seconds=SECONDS)
 

@@ -1,1 +1,1 @@
-"""Mutants: one deliberate bug each, and the tests that must report the promise it breaks."""
+"""Mutation tests: deliberate bugs, and the tests that must catch each of them."""

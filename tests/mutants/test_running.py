@@ -1,4 +1,4 @@
-"""What counts as a report of a mutant, in the words that pytest writes down."""
+"""Tests of how the runner finds tests, divides ports and decides that a mutant was caught."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from tests.mutants.running import ROOT, judge
+import pytest
+
+from tests.mutants.edits import MutantError
+from tests.mutants.running import ROOT, read_report, resolve_tests, split_ports
 from tests.mutants.switchboard import MUTANTS
 
 _TESTS = '''
@@ -15,7 +18,7 @@ import pytest
 from tests.unreached import Unreached
 
 def test_node_ended():
-    """P1: but it never came to that."""
+    """P1: the test ends before it checks the promise."""
     raise Unreached("n2 ended with 70")
 
 def test_not_in_time():
@@ -45,7 +48,7 @@ def test_other_promise():
     assert 1 == 2
 
 def test_lost():
-    """P1: what a promise is broken by."""
+    """P1: this failure shows a broken promise."""
     assert 1 == 2
 
 def test_accepted():
@@ -59,8 +62,8 @@ def test_named_by_the_failure():
 '''
 
 
-def test_only_a_broken_promise_is_a_report(tmp_path: Path) -> None:
-    """docs/testing.md, Mutants: an import error, a time-out, a node that did not start or ended do not count."""
+def test_only_a_broken_promise_counts_as_a_catch(tmp_path: Path) -> None:
+    """Import errors, timeouts and nodes that exited or did not start do not count."""
     (tmp_path / "test_planted.py").write_text(_TESTS)
     report = tmp_path / "report.xml"
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--noconftest"]
@@ -70,12 +73,32 @@ def test_only_a_broken_promise_is_a_report(tmp_path: Path) -> None:
         stdout=subprocess.DEVNULL,
     )
 
-    def reported_by(promise: str) -> tuple[str, int]:
-        """The test, and how many failures before it did not count."""
-        name, others = judge(report, replace(MUTANTS[0], promises=(promise,)), tmp_path)
+    def caught_by(promise: str) -> tuple[str, int]:
+        """Return the test that caught the mutant and the number of earlier failures."""
+        name, others = read_report(report, replace(MUTANTS[0], promises=(promise,)), tmp_path)
         return str(name).split("::")[-1], len(others)
 
-    assert reported_by("P1") == ("test_lost", 6)
-    assert reported_by("P2") == ("test_accepted", 7)
-    assert reported_by("P3") == ("test_named_by_the_failure", 8)
-    assert reported_by("P4") == ("None", 9)
+    assert caught_by("P1") == ("test_lost", 6)
+    assert caught_by("P2") == ("test_accepted", 7)
+    assert caught_by("P3") == ("test_named_by_the_failure", 8)
+    assert caught_by("P4") == ("None", 9)
+
+
+def test_tests_are_found_by_name_in_subfolders(tmp_path):
+    folder = tmp_path / "tests" / "unit" / "raft"
+    folder.mkdir(parents=True)
+    (folder / "test_a.py").write_text("def test_once(x): ...\ndef test_twice(): ...\n")
+    (folder / "test_b.py").write_text("async def test_twice(): ...\n")
+
+    def resolve(name):
+        return resolve_tests(replace(MUTANTS[0], tests={"unit": [name]}), "unit", tmp_path)
+
+    assert resolve("test_once[a b]") == ["tests/unit/raft/test_a.py::test_once[a b]"]
+    with pytest.raises(MutantError, match="M1: test_twice is ambiguous"):
+        resolve("test_twice")
+    with pytest.raises(MutantError, match="M1: test_gone was not found in tests/unit"):
+        resolve("test_gone")
+
+
+def test_parallel_jobs_get_disjoint_port_ranges():
+    assert split_ports("100-200", 2) == ["100-149", "150-199"]

@@ -1,56 +1,59 @@
-"""The mutants fit the code as it is now; running them is ``scripts/mutants.py``'s business."""
+"""Checks that the mutants fit the current code and tests. ``scripts/mutants.py`` runs them."""
 
 from __future__ import annotations
 
 import ast
+import re
 
 import pytest
 
-from tests.mutants.running import ROOT
-from tests.mutants.switchboard import MUTANTS, Mutant
+from tests.mutants.running import ROOT, patch_for, resolve_tests
+from tests.mutants.switchboard import MUTANTS
 
-# The kinds of tests that the plan names (faults.md 6), up to and including each number.
-_PLANNED = {
-    4: "VEC", 10: "EV", 15: "VC", 17: "VC", 22: "VE", 25: "UVC", 28: "EV",
-    32: "VC", 38: "V", 42: "H", 47: "UH", 53: "UV", 55: "CU",
-}  # fmt: skip
-_KINDS = {
-    "unit": "U", "property": "U", "sim": "V", "crash": "E", "integration": "C", "prove": "C", "hostile": "H",
-}  # fmt: skip
+_UNIT, _CLUSTER = {"unit", "property"}, {"integration", "prove"}
+_SIM, _CRASH, _HOSTILE = {"sim"}, {"crash"}, {"hostile"}
+# Each range of mutant numbers needs a test in every one of these groups of layers.
+_REQUIRED_LAYERS = {
+    range(1, 5): [_SIM, _CRASH, _CLUSTER],
+    range(5, 11): [_SIM, _CRASH],
+    range(11, 18): [_SIM, _CLUSTER],
+    range(18, 22): [_SIM, _CRASH],
+    range(22, 23): [_SIM],  # The order of frames leaves no state on disk for a crash test.
+    range(23, 26): [_UNIT, _SIM, _CLUSTER],
+    range(26, 29): [_SIM, _CRASH],
+    range(29, 33): [_SIM, _CLUSTER],
+    range(33, 39): [_SIM],
+    range(39, 43): [_HOSTILE],
+    range(43, 48): [_UNIT, _HOSTILE],
+    range(48, 54): [_UNIT, _SIM],
+    range(54, 56): [_UNIT, _CLUSTER],
+}
+
+each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
-def test_all_are_there_once() -> None:
-    """The plan names 55 bugs; a number that is missing is a bug that nobody looks for."""
+def test_mutants_are_numbered_without_gaps():
     assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 56)]
 
 
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_a_mutant_fits_the_code(mutant: Mutant) -> None:
-    """A text that no longer stands in the code exactly once is a mutant that tests nothing."""
-    for edit in mutant.edits:
-        text = (ROOT / edit.file).read_text(encoding="utf-8")
-        assert text.count(edit.find) == 1, f"{edit.file}: {edit.find!r}"
-        ast.parse(text.replace(edit.find, edit.put))
+@each_mutant
+def test_edits_apply_and_change_the_syntax_tree(mutant):
+    for file, source in patch_for(mutant).sources.items():
+        compile(source, file, "exec")
+        original = (ROOT / file).read_text(encoding="utf-8")
+        assert ast.dump(ast.parse(source)) != ast.dump(ast.parse(original))
 
 
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_its_tests_exist(mutant: Mutant) -> None:
-    """A test that was renamed catches nothing any more."""
-    assert mutant.tests
-    for test in mutant.tests:
-        file, _, name = test.partition("::")
-        tree = ast.parse((ROOT / file).read_text(encoding="utf-8"))
-        functions = {node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
-        assert not name or name.partition("[")[0] in functions, test
+@each_mutant
+def test_named_tests_exist_once_and_cover_the_required_layers(mutant):
+    for layer in mutant.layers:
+        assert resolve_tests(mutant, layer)
+    number = int(mutant.name[1:])
+    (required,) = [groups for numbers, groups in _REQUIRED_LAYERS.items() if number in numbers]
+    assert [group for group in required if group.isdisjoint(mutant.layers)] == []
 
 
-def test_each_has_tests_of_every_kind_that_the_plan_names() -> None:
-    """But for the order of frames, of which nothing is on a disk (docs/decisions/0062)."""
-    lacking = {
-        (mutant.name, kind)
-        for number, mutant in enumerate(MUTANTS, 1)
-        for kind in _PLANNED[min(last for last in _PLANNED if last >= number)]
-        if kind not in {_KINDS[layer] for layer in mutant.layers}
-    }
-
-    assert lacking == {("M22", "E")}
+def test_the_documentation_lists_every_mutant():
+    page = (ROOT / "docs" / "mutants.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (M\d+) \| (.+) \| (.+) \|$", page, re.MULTILINE)
+    assert rows == [(mutant.name, mutant.bug, " ".join(mutant.promises)) for mutant in MUTANTS]
