@@ -1,0 +1,12 @@
+"""Everything in released_interface.txt still holds. Additions to the interface are allowed."""
+
+import pytest
+
+from tests.integration.cluster import REPOSITORY
+from tests.integration.released_interface import observe, pinned, with_implied
+
+
+@pytest.mark.timeout(600)
+def test_nothing_released_is_missing_or_changed(tmp_path):
+    missing = sorted(pinned() - with_implied(observe(REPOSITORY, tmp_path)))
+    assert not missing, "released, but now missing or changed:\n" + "\n".join(missing)

@@ -1,0 +1,188 @@
+"""A rolling upgrade from 0.2.0 under load, with data of every feature of that release.
+
+The test sees only what users and other nodes see, so it does not depend on the source layout.
+"""
+
+import json
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.release_features import (
+    BLOB,
+    INLINE,
+    Clients,
+    Dataset,
+    admin,
+    content,
+    run_sos,
+)
+from tests.integration.releases import RELEASE_0_2_0, checkout
+
+LOAD_BUCKET = "load"
+
+
+@contextmanager
+def under_load(clients, acknowledged):
+    """Write through ``clients`` in turn. A failed write is retried at the next node."""
+    stop = threading.Event()
+
+    def put(number, key, body):
+        for attempt in range(number, number + 100):
+            try:
+                return clients[attempt % len(clients)].put_object(
+                    Bucket=LOAD_BUCKET, Key=key, Body=body
+                )
+            except ClientError as error:
+                if error.response["ResponseMetadata"]["HTTPStatusCode"] < 500:
+                    raise
+            except BotoCoreError:
+                pass  # The node is restarting.
+            time.sleep(0.2)
+        raise AssertionError(f"no node accepted {key}")
+
+    def write():
+        while not stop.wait(0.1):
+            number = len(acknowledged)
+            key = f"load-{number}"
+            body = content(key, (INLINE, BLOB)[number % 2])
+            put(number, key, body)
+            acknowledged[key] = body
+
+    before = len(acknowledged)
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+        writer.result()
+    assert len(acknowledged) > before
+
+
+def restart(cluster, node, tree):
+    assert cluster.stop_node(node) == 0
+    cluster.leader()
+    node.program = tree
+    cluster.start_node(node)
+    cluster.wait_ready()
+    cluster.wait_in_sync()
+
+
+def check_digests(cluster):
+    def at_one_index():
+        digests = [node.status()["digest"] for node in cluster.nodes]
+        return digests if len({digest["index"] for digest in digests}) == 1 else None
+
+    digests = cluster.wait(at_one_index, "all nodes have applied the same entries")
+    assert len({digest["chain"] for digest in digests}) == 1, digests
+    for node in cluster.nodes:
+        # A node that differed from the majority may already have replaced its catalog.
+        assert not (node.data / "quarantine").exists(), node.name
+        assert "core.digests.differ" not in node.log_path.read_text(), node.name
+
+
+def check_answers(dataset, node, expected):
+    for request, found in dataset.read(node).items():
+        assert found == expected[request], (node.name, request)
+
+
+def check_same_result(before, now):
+    """The same requests store the same data, whichever release encodes and applies them."""
+    (old_dataset, old_answers), (dataset, answers) = before, now
+    for (request, found), expected in zip(answers.items(), old_answers.values(), strict=True):
+        assert dataset.comparable(found) == old_dataset.comparable(expected), request
+
+
+def check_admin_commands(cluster, tree, node):
+    """The commands of one release work at a node of the other. ``Dataset.write`` runs the rest."""
+    names = [member.name for member in cluster.nodes]
+    assert admin(tree, node, "status", "--json")["node"] == node.status()["node"]
+    assert node.name in admin(tree, node, "status")
+    assert sorted(row["name"] for row in admin(tree, node, "member", "list", "--json")) == names
+    assert "before" in admin(tree, node, "account", "list")
+    assert "reader" in admin(tree, node, "key", "list")
+    admin(tree, node, "scrub", "--now")
+    for host in ("localhost", node.host):
+        admin(tree, node, "member", "move", node.name, f"{host}:{node.node_port}")
+    wait_for_doctor(cluster, tree, node)
+
+
+def wait_for_doctor(cluster, tree, node):
+    """After a restart, doctor fails until the members have probed each other's blob ports."""
+
+    def is_healthy():
+        done = run_sos(tree, "doctor", "--admin", f"{node.host}:{node.admin_port}")
+        assert not done.stderr
+        if done.returncode != 0:
+            sys.stdout.write(done.stdout)
+            time.sleep(2)
+        return done.returncode == 0
+
+    cluster.wait(is_healthy, "doctor finds no problem", deadline_s=60)
+
+
+@pytest.mark.timeout(600)
+def test_every_feature_survives_a_rolling_upgrade(tmp_path):
+    (tmp_path / "old").mkdir()
+    old = checkout(RELEASE_0_2_0, tmp_path / "old")
+    with Cluster(tmp_path) as cluster, closing(Clients()) as clients:
+        for node in cluster.nodes:
+            node.program = old
+        cluster.start()
+        old_leader = cluster.leader()
+        first, second = (node for node in cluster.nodes if node is not old_leader)
+        root_clients = [clients.of(node) for node in cluster.nodes]
+        root_clients[0].create_bucket(Bucket=LOAD_BUCKET)
+        acknowledged, recorded = {}, []
+
+        def store(name, node, tree):
+            """Write through ``node``, and record what the last node of 0.2.0 answers."""
+            dataset = Dataset(name, clients)
+            dataset.write(node, tree)
+            recorded.append((dataset, dataset.read(old_leader)))
+            check_same_result(recorded[0], recorded[-1])
+            check_digests(cluster)
+
+        store("before", first, old)
+
+        with under_load(root_clients, acknowledged):
+            restart(cluster, first, REPOSITORY)
+        store("new-node-old-leader", first, old)
+        check_answers(recorded[-1][0], first, recorded[-1][1])
+
+        with under_load(root_clients, acknowledged):
+            restart(cluster, second, REPOSITORY)
+            restart(cluster, old_leader, old)  # A node of the new release takes the lead.
+        store("old-node-new-leader", old_leader, REPOSITORY)
+        store("new-node-new-leader", second, REPOSITORY)
+        check_admin_commands(cluster, old, first)
+        check_admin_commands(cluster, REPOSITORY, old_leader)
+        listings = [(kind, "list", "--json") for kind in ("key", "account")]
+        listed = [admin(old, old_leader, *command) for command in listings]
+
+        with under_load(root_clients, acknowledged):
+            restart(cluster, old_leader, REPOSITORY)
+        for node, s3 in zip(cluster.nodes, root_clients, strict=True):
+            for dataset, expected in recorded:
+                check_answers(dataset, node, expected)
+            for key, body in acknowledged.items():
+                assert s3.get_object(Bucket=LOAD_BUCKET, Key=key)["Body"].read() == body, key
+        for command, old_rows in zip(listings, listed, strict=True):
+            new_rows = admin(REPOSITORY, old_leader, *command)
+            for old_row, new_row in zip(old_rows, new_rows, strict=True):
+                assert old_row.items() <= new_row.items()
+        for dataset, _ in recorded:
+            dataset.resume(first)
+        check_digests(cluster)
+
+        wait_for_doctor(cluster, REPOSITORY, first)
+        assert cluster.stop_node(old_leader) == 0
+        verified = run_sos(REPOSITORY, "verify", old_leader.data, "--json")
+        assert verified.returncode == 0, verified.stdout + verified.stderr
+        assert json.loads(verified.stdout)["clean"]
