@@ -22,9 +22,9 @@ from typing import Any, Final, Protocol
 
 from _host import StealTime, cores_awake
 
-from tests.faults.strace import injected
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.load.client import Connection, ConnectionLost, Credentials
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.faults.strace import injected
+from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
 KIB: Final = 1024
 MIB: Final = 1024 * KIB

@@ -13,16 +13,16 @@ from pathlib import Path
 from typing import Final, Protocol
 from urllib.parse import quote
 
-from sos.catalog.environment import begin
-from sos.catalog.keys import object_key
-from sos.catalog.records import encode_object, seal
-from sos.s3.checksums import BodyDigests, parse_digests
-from sos.s3.head import parse_head
-from sos.s3.sigv4 import Claim, SigningKeys, parse_authorization, verify
-from sos.s3.wire import parse_head as parse_wire
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, Endpoint, serve
-from tests.load.client import UNSIGNED, Answer, Connection, Credentials, signed_head
+from sos.catalog.schema.keys import object_key
+from sos.catalog.schema.records import encode_object, seal
+from sos.catalog.store.environment import begin
+from sos.s3.auth.sigv4 import Claim, SigningKeys, parse_authorization, verify
+from sos.s3.http.head import parse_head
+from sos.s3.http.parser import parse_head as parse_wire
+from sos.s3.protocol.checksums import BodyDigests, parse_digests
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
+from tests.support.s3.load_client import UNSIGNED, Answer, Connection, Credentials, signed_head
 
 MIB: Final = 1024 * 1024
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)

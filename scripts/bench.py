@@ -84,7 +84,7 @@ class Bench:
         scale: float,
         cpu_s: Callable[[], float],
     ) -> None:
-        from tests.load.client import Connection, Credentials
+        from tests.support.s3.load_client import Connection, Credentials
 
         assert isinstance(credentials, Credentials)
         self._new = lambda n: Connection("127.0.0.1", ports[n % len(ports)], credentials)
@@ -313,7 +313,7 @@ uvloop.run(main())
 
 async def baseline_http(figures: Figures, port: int) -> None:
     """What a bare ``web.Server`` gives to the same client: 32 connections, signed requests nobody checks."""
-    from tests.load.client import Connection, Credentials
+    from tests.support.s3.load_client import Connection, Credentials
 
     server = await asyncio.create_subprocess_exec(
         sys.executable, "-c", BARE_SERVER, str(port), stdout=asyncio.subprocess.PIPE
@@ -369,7 +369,7 @@ def _cpu_s(pids: list[int]) -> float:
 
 
 def _node_pids(node: object) -> list[int]:
-    from tests.integration.cluster import TestNode
+    from tests.support.cluster.nodes import TestNode
 
     assert isinstance(node, TestNode)
     assert node.process is not None
@@ -378,7 +378,7 @@ def _node_pids(node: object) -> list[int]:
 
 async def measure_big(figures: Figures, cluster: object, bench: Bench, size_bytes: int) -> None:
     """Memory that one large PUT and GET add to each node."""
-    from tests.integration.cluster import Cluster
+    from tests.support.cluster.nodes import Cluster
 
     assert isinstance(cluster, Cluster)
     before = [_pss_mib(_node_pids(node)) for node in cluster.nodes]
@@ -409,8 +409,8 @@ async def measure_big(figures: Figures, cluster: object, bench: Bench, size_byte
 
 async def measure_failover(figures: Figures, cluster: object, kills: int) -> None:
     """Kill the leader; the time until a PUT through a survivor succeeds again."""
-    from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-    from tests.load.client import Connection, ConnectionLost, Credentials
+    from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+    from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
     assert isinstance(cluster, Cluster)
     keys = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
@@ -446,8 +446,8 @@ async def measure_failover(figures: Figures, cluster: object, kills: int) -> Non
 
 async def measure_return(figures: Figures, cluster: object, seconds: float) -> None:
     """A node is killed, ``seconds`` of 4 KiB writes pass, it starts again: time until it is in sync."""
-    from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-    from tests.load.client import Connection, Credentials
+    from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+    from tests.support.s3.load_client import Connection, Credentials
 
     assert isinstance(cluster, Cluster)
     leader = await asyncio.to_thread(cluster.leader)
@@ -488,8 +488,8 @@ async def measure_return(figures: Figures, cluster: object, seconds: float) -> N
 async def measure_scrub(figures: Figures, cluster: object, bench: Bench, mib: int) -> None:
     """Every node re-reads all its replicas at once, past the page cache, as fast as it can."""
     from sos.admin.client import ask
-    from sos.settings import Address
-    from tests.integration.cluster import ROOT_SECRET_KEY, Cluster
+    from sos.config.model import Address
+    from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 
     assert isinstance(cluster, Cluster)
     await bench.prepare_bucket("/benchscrub")
@@ -551,8 +551,8 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
     import _bench_nodes
     import _bench_s3
 
-    from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
-    from tests.load.client import Credentials
+    from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
+    from tests.support.s3.load_client import Credentials
 
     figures = Figures()
     chosen = arguments.only or SCENARIOS

@@ -75,7 +75,7 @@ def _pytest(*paths: str) -> tuple[str, ...]:
 
 def _shares(folder: str, count: int = 2) -> tuple[tuple[str, ...], ...]:
     """Commands that share the test files of a folder, dealt to and fro by size, largest first."""
-    files = list(ROOT.glob(f"tests/{folder}/test_*.py"))
+    files = list(ROOT.glob(f"tests/{folder}/**/test_*.py"))
     files.sort(key=lambda path: (-path.stat().st_size, path.name))
     shares: list[list[str]] = [[] for _ in range(count)]
     for at, path in enumerate(files):
@@ -92,6 +92,7 @@ PARTS = (
         commands=(
             (str(PYTHON), "-m", "ruff", "format", "--check", "sos", "tests", "scripts"),
             (str(PYTHON), "-m", "ruff", "check", "sos", "tests", "scripts"),
+            (str(PYTHON.with_name("lint-imports")), "--no-cache"),
         ),
     ),
     Part(

@@ -419,12 +419,8 @@ def run_all(
 ) -> list[Outcome]:
     """Every client through the nodes in turn; then again while one of them restarts."""
     from tests.compat.clients.turns import Turns
-    from tests.compat.tls import make_signed_certificate
-    from tests.integration.cluster import (
-        ROOT_ACCESS_KEY,
-        ROOT_SECRET_KEY,
-        Cluster,
-    )
+    from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+    from tests.support.s3.tls import make_signed_certificate
 
     outcomes = []
     with tempfile.TemporaryDirectory(prefix="sos-clients-") as directory:

@@ -27,10 +27,10 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests import ledger
-    from tests.crash import calls, trying
+    from tests.support import ledger
+    from tests.support.crash import calls, replay
 
-    known = list(calls.PATHS if arguments.calls else trying.PATHS)
+    known = list(calls.PATHS if arguments.calls else replay.PATHS)
     paths = arguments.paths or known
     if unknown := sorted(set(paths) - set(known)):
         parser.error(f"no such path: {', '.join(unknown)}; there are: {', '.join(known)}")
@@ -48,8 +48,8 @@ def main() -> int:
 
 
 def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) -> dict[str, object]:
-    from tests.crash.recording import record
-    from tests.crash.trying import try_states
+    from tests.support.crash.recording import record
+    from tests.support.crash.replay import try_states
 
     states: Counter[str] = Counter()
     keys: set[bytes] = set()
@@ -58,7 +58,9 @@ def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) ->
         with tempfile.TemporaryDirectory(prefix="sos-recorded-") as home:
             nodes = Path(home) / "nodes"
             nodes.mkdir()
-            operations = record("tests.crash.recorded", nodes, Path(home) / "calls", seed=seed)
+            operations = record(
+                "tests.support.crash.recorded", nodes, Path(home) / "calls", seed=seed
+            )
         say(f"seed {seed}: {len(operations)} operations recorded")
         tried = try_states(
             operations, share=share, seconds=end - time.monotonic(), seed=seed, paths=paths
@@ -84,7 +86,7 @@ def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) ->
 
 def _fail_calls(paths: Sequence[str], every: int, end: float) -> dict[str, object]:
     """One run for each call of each path, for each way to fail."""
-    from tests.crash.calls import KINDS, WRITE_KINDS, run_path, sample, writes
+    from tests.support.crash.calls import KINDS, WRITE_KINDS, run_path, sample, writes
 
     runs = problems = 0
     for path in paths:

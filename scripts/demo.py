@@ -176,8 +176,8 @@ def main() -> int:
     )
     arguments = parser.parse_args()
     run_inside("run")
+    from sos.base.errors import StartRefused
     from sos.cli.demo import run_demo
-    from sos.errors import StartRefused
 
     try:
         return run_demo(

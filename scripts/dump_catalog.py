@@ -11,16 +11,16 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from sos.catalog import keys, records
-from sos.catalog.environment import (
+from sos.base.errors import Corruption
+from sos.base.packing import PackingError, unpack
+from sos.catalog.schema import keys, records
+from sos.catalog.store.environment import (
     begin,
     generation_directory,
     open_copy,
     open_reader,
     read_pointer,
 )
-from sos.errors import Corruption
-from sos.packing import PackingError, unpack
 
 NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0])
 SECRET_TABLES = (keys.ACCESS_KEY[0],)

@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from sos.catalog.codec import decode_entry, decode_members
-from sos.catalog.command_codec import decode_command
-from sos.packing import PackingError
+from sos.base.packing import PackingError
+from sos.catalog.schema.codec import decode_entry, decode_members
+from sos.catalog.schema.command_codec import decode_command
 from sos.raft.engine import COMMAND, NO_OP
-from sos.raft.journal_format import (
+from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,
     SegmentHeader,
@@ -29,8 +29,8 @@ from sos.raft.journal_format import (
     parse_vote,
     segment_seed,
 )
-from sos.raft.journal_load import NO_INDEX, SEGMENT_SUFFIX
-from sos.raft.vote import VOTE_NAME
+from sos.raft.log.load import NO_INDEX, SEGMENT_SUFFIX
+from sos.raft.log.vote import VOTE_NAME
 
 SECRET_FIELDS = ("secret_key",)
 BODY_FIELDS = ("data",)

@@ -2,7 +2,7 @@
 """Feed the parsers of requests with damaged input; what rises undeclared is printed, with the bytes.
 
 Example: scripts/fuzz.py --parser form --minutes 5
-Inputs with a new kind of verdict are kept in tests/fuzz/corpus with --keep.
+Inputs with a new kind of verdict are kept in tests/support/fuzz/corpus with --keep.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ FINDINGS_MAX = 10  # of one parser: the same fault is found again and again
 def main() -> int:
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests import ledger
-    from tests.fuzz.mutation import keep, load, search
-    from tests.fuzz.parsers import PARSERS
+    from tests.support import ledger
+    from tests.support.fuzz.mutation import keep, load, search
+    from tests.support.fuzz.parsers import PARSERS
 
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--parser", choices=sorted(PARSERS), action="append", help="default: all")

@@ -30,8 +30,8 @@ from _environment import ROOT, run_inside, say
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.mutants.running import Outcome
-    from tests.mutants.switchboard import Mutant
+    from tests.support.mutants.definitions import Mutant
+    from tests.support.mutants.running import Outcome
 
 DEFAULT_PORTS = "10000-32760"
 
@@ -68,7 +68,7 @@ def _changed_files() -> set[str]:
 
 
 def _sample(mutants: list[Mutant], count: int, seed: int) -> list[Mutant]:
-    from tests.mutants.edits import find_file
+    from tests.support.mutants.edits import find_file
 
     changed = _changed_files()
     drawn = random.Random(seed).sample(mutants, min(count, len(mutants)))
@@ -85,7 +85,7 @@ def _run_all(
     mutants: list[Mutant], arguments: argparse.Namespace
 ) -> Iterator[tuple[Mutant, list[Outcome]]]:
     """Yield the outcomes of each mutant in order. A mutant that was not started has none."""
-    from tests.mutants.running import run, split_ports
+    from tests.support.mutants.running import run, split_ports
 
     deadline = time.monotonic() + arguments.minutes * 60
     stop = threading.Event()
@@ -127,7 +127,7 @@ def _print_outcome(mutant: Mutant, outcome: Outcome) -> None:
 
 
 def _check(mutants: list[Mutant], arguments: argparse.Namespace) -> int:
-    from tests import ledger
+    from tests.support import ledger
 
     survivors, not_started, total = [], 0, 0
     for mutant, outcomes in _run_all(mutants, arguments):
@@ -151,8 +151,8 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests.mutants.edits import MutantError
-    from tests.mutants.switchboard import LAYERS, MUTANTS
+    from tests.support.mutants.definitions import LAYERS, MUTANTS
+    from tests.support.mutants.edits import MutantError
 
     chosen = [m for m in MUTANTS if not arguments.names or m.name in arguments.names]
     if unknown := set(arguments.names) - {mutant.name for mutant in chosen}:

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 from _environment import ROOT, run_inside
 
 if TYPE_CHECKING:
-    from tests.sim import schedule as engines
-    from tests.sim.nodes import schedule as nodes
+    from tests.support.node_sim import schedule as nodes
+    from tests.support.raft_sim import schedule as engines
 
 
 def main() -> int:
@@ -30,9 +30,9 @@ def main() -> int:
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
         os.execve(sys.executable, [sys.executable, *sys.argv], environment)
     sys.path.insert(0, str(ROOT))
-    from tests import ledger
-    from tests.progress import Progress
-    from tests.sim.nodes.sometimes import missing
+    from tests.support import ledger
+    from tests.support.node_sim.sometimes import missing
+    from tests.support.progress import Progress
 
     first, _, stop = arguments.seeds.partition(":")
     end = time.monotonic() + arguments.minutes * 60
@@ -84,7 +84,7 @@ def main() -> int:
 
 def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Report:
     if arguments.engines or arguments.catalog or arguments.members:
-        from tests.sim.schedule import run_seed
+        from tests.support.raft_sim.schedule import run_seed
 
         return run_seed(
             seed,
@@ -93,15 +93,15 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
             catalog=arguments.catalog,
             members=arguments.members,
         )
-    from tests.sim.nodes.schedule import run_seed as run_nodes
+    from tests.support.node_sim.schedule import run_seed as run_nodes
 
     return run_nodes(seed, nodes=arguments.nodes, seconds=arguments.virtual_seconds)
 
 
 def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
     """Leave out what the violation does not need; the rest becomes a test."""
-    from tests.sim.nodes.schedule import Report
-    from tests.sim.nodes.shrink import shrink_report, write_test
+    from tests.support.node_sim.schedule import Report
+    from tests.support.node_sim.shrink import shrink_report, write_test
 
     if not isinstance(report, Report):
         print("  --shrink is for runs of whole nodes")

@@ -11,8 +11,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from tests.faults import points
-from tests.integration.fork_server import FORK_SERVERS
+from tests.support.cluster.fork_server import FORK_SERVERS
+from tests.support.faults import points
 
 # Images for containers often turn compiled modules off. Nodes that compile them at each start take more than twice the CPU.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -25,7 +25,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """What this machine can break, as far as this run asked for it."""
-    asked = sys.modules.get("tests.faults.capabilities")
+    asked = sys.modules.get("tests.support.faults.capabilities")
     for line in asked.table() if asked is not None else ():
         terminalreporter.write_line(line)
 

@@ -7,11 +7,11 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.admin.authentication import ROTATE_ROOT_PATH, Caller, NotAuthenticated
-from sos.telemetry import Seldom, log
+from sos.base.telemetry import Seldom, log
 
 if TYPE_CHECKING:
     from sos.admin.http import Request, Response
-    from sos.clock import Clock
+    from sos.base.clock import Clock
 
 # For each route: the action's name, and the fields of its request and of its answer that are logged.
 _ACTIONS: Final[dict[tuple[str, str], tuple[str, tuple[str, ...], tuple[str, ...]]]] = {

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.admin import directory_proof
 from sos.admin.proof import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, Proof
-from sos.cluster_key import plain_key
+from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:
     from sos.admin.http import Request
-    from sos.catalog.model import AccessKeyRecord
+    from sos.catalog.schema.model import AccessKeyRecord
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 # Stands for the access key of a member change that the data directory signed. No key has this id.

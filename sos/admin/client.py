@@ -12,10 +12,10 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sos.admin.fallback_server import WAITS_FIELD
 from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
-from sos.admin.stand_in import WAITS_FIELD
-from sos.config import Address
-from sos.errors import SosError
+from sos.base.errors import SosError
+from sos.config.loader import Address
 
 ANSWER_S_MAX: Final = 15.0
 _ANSWER_BYTES_MAX: Final = 16 * 1024 * 1024

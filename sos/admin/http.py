@@ -14,9 +14,9 @@ from http import HTTPStatus
 from operator import attrgetter
 from typing import Final
 
-from sos.crowds import giving_way, places
-from sos.limits import LISTEN_BACKLOG
-from sos.telemetry import log
+from sos.base.limits import LISTEN_BACKLOG
+from sos.base.telemetry import log
+from sos.net.connection_limits import giving_way, places
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
 _HEAD_LINES_MAX: Final = 100

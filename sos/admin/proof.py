@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from sos.cipher import ChaCha20Poly1305, InvalidTag
-from sos.clock import Clock, IdSource
+from sos.base.cipher import ChaCha20Poly1305, InvalidTag
+from sos.base.clock import Clock, IdSource
 
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"

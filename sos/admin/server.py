@@ -26,8 +26,8 @@ from sos.admin.authentication import (
 )
 from sos.admin.http import HttpServer, Request, Response
 from sos.admin.proof import CHALLENGE_PATH, Challenges
-from sos.clock import Clock, IdSource
-from sos.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
 
 ROOT_ACCOUNT: Final = "root"  # the name of the account that is there from the start
 _NO_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"

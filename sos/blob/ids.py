@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.model import BlobId
+from sos.catalog.schema.model import BlobId
 
 if TYPE_CHECKING:
-    from sos.clock import IdSource
+    from sos.base.clock import IdSource
 
 _RUN_BLOBS: Final = 128  # fewer than the counter has values
 _DRAWN_BYTES: Final = 6

@@ -24,7 +24,7 @@ The core (single writer; one thread at a time; not fork-safe):
     verify_snapshot(file) -> CopyPoint          checks every record; in another process than the core
     store.install_snapshot(file, boundary=b"") -> CopyPoint        new generation; ``store.boundary() -> bytes | None``
     store.remove_old_generations()              when the gateways changed over (open() does it too)
-    probe: run ``python -m sos.catalog.probe DIR`` in a child before the first open
+    probe: run ``python -m sos.catalog.integrity.probe DIR`` in a child before the first open
 
 A gateway (read-only; own process):
     CatalogReader(directory)    reader.view(index=0, generation=0) -> View (context manager; raises ViewBehind)

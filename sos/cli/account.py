@@ -9,7 +9,7 @@ import click
 from sos.cli.credentials import data_option
 from sos.cli.key import ask_all, ask_node
 from sos.cli.options import TRIMMED, admin_option
-from sos.config import Address
+from sos.config.loader import Address
 
 
 @click.group()

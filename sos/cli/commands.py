@@ -8,10 +8,10 @@ from typing import Final
 import click
 
 from sos import __version__
+from sos.base.errors import SosError, StartRefused
 from sos.cli.options import given_flags, node_options
 from sos.cli.platforms import require_linux
-from sos.config import ConfigProblems, describe, load
-from sos.errors import SosError, StartRefused
+from sos.config.loader import ConfigProblems, describe, load
 
 
 class _Commands(click.Group):
@@ -67,7 +67,7 @@ def sos() -> None:
 def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Run one node."""
     config = load(given_flags(flags), file=config_file)
-    from sos.supervisor import serve as serve_node
+    from sos.node.supervisor import serve as serve_node
 
     raise SystemExit(serve_node(config))
 

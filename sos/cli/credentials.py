@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 
 import click
 
-from sos import root_keys
 from sos.cli.options import DIRECTORY, fail
-from sos.cluster_key import plain_key
-from sos.setting_table import parse_root_secret
-from sos.user_files import read_cluster_key
+from sos.config import root_keys_file
+from sos.config.cluster_key import plain_key
+from sos.config.settings import parse_root_secret
+from sos.config.user_files import read_cluster_key
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -46,9 +46,9 @@ def root_secret(data: str | None) -> str:
 
 
 def _stored_secret(data: str) -> str:
-    path = os.path.join(data, root_keys.FILE_NAME)
+    path = os.path.join(data, root_keys_file.FILE_NAME)
     try:
-        secret = root_keys.read_file(data).secret_key
+        secret = root_keys_file.read_file(data).secret_key
     except OSError as error:
         fail(f"{path}: cannot be read: {error.strerror}")
     except ValueError as error:
@@ -60,7 +60,7 @@ def _stored_secret(data: str) -> str:
 
 def environment_root_secret() -> str:
     """SOS_ROOT_SECRET_KEY as a node reads it; empty if it is not set."""
-    return parse_root_secret(_from_environment(root_keys.SECRET_VARIABLE))
+    return parse_root_secret(_from_environment(root_keys_file.SECRET_VARIABLE))
 
 
 def cluster_key(path: str | None) -> str:

@@ -21,16 +21,16 @@ import click
 from rich.console import Console
 
 from sos.admin.client import ask
+from sos.base.clock import SystemClock
+from sos.base.errors import EXIT_FULL, StartRefused
 from sos.cli.options import DIRECTORY
 from sos.cli.paste import show_endpoints
 from sos.cli.progress import Progress
-from sos.clock import SystemClock
-from sos.config import Address, Config, load
-from sos.data_path import check_data_path
-from sos.errors import EXIT_FULL, StartRefused
-from sos.launcher import SystemLauncher, prepare_directory
-from sos.root_keys import RootPair, read_file
-from sos.supervisor import Node, NodePhase, RoomWaits, Supervision
+from sos.config.data_path import check_data_path
+from sos.config.loader import Address, Config, load
+from sos.config.root_keys_file import RootPair, read_file
+from sos.node.launcher import SystemLauncher, prepare_directory
+from sos.node.supervisor import Node, NodePhase, RoomWaits, Supervision
 
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0

@@ -15,18 +15,18 @@ from rich.console import Console
 from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.admin.client import AdminUnreachable, WaitsForRoom
+from sos.base.errors import NO_WRITES_WORDS
+from sos.base.limits import DISK_RESERVE_BYTES
 from sos.cli.options import admin_option
 from sos.cli.status import copy_of, fetch
-from sos.config import Address
-from sos.errors import NO_WRITES_WORDS
-from sos.limits import DISK_RESERVE_BYTES
-from sos.raft.quarantine import KEPT_WORDS
+from sos.cluster.recovery.quarantine import KEPT_WORDS
+from sos.config.loader import Address
 
 _SLOW_SYNC_MS = 100.0  # a leader this slow hands over, if another one is clearly faster
 # Of the disk: below it a person should plan, long before the reserve refuses writes.
 _ROOM_SHARE_MIN = 0.1
 
-# How the reasons begin why a link is down (``raft/dialing``, ``raft/transport``) that say no more than that it is.
+# How the reasons begin why a link is down (``raft/transport/dialer``, ``raft/transport/node_transport``) that say no more than that it is.
 _AWAY = ("not reachable", "it does not answer", "silent for", "connection lost", "the other side")
 
 

@@ -10,12 +10,12 @@ from rich.cells import cell_len, set_cell_size
 
 from sos.admin.client import AdminRefused, ask_document, for_terminal
 from sos.admin.server import ACCESS_LEVELS
+from sos.base.errors import SosError
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cli.root_rotation import rotate_root_key
-from sos.config import Address
-from sos.errors import SosError
-from sos.s3.target import is_bucket_name
+from sos.config.loader import Address
+from sos.s3.routing.target import is_bucket_name
 
 
 @click.group()

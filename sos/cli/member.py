@@ -23,7 +23,7 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch, s3_address
-from sos.config import Address
+from sos.config.loader import Address
 
 _ASK_S: Final = 0.5
 _ANSWER_S_MAX: Final = 10.0

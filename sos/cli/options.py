@@ -8,9 +8,9 @@ from typing import Any, NoReturn, TypeVar
 
 import click
 
-from sos.settings import Address, parse_http_listener
-from sos.text_input import trim
-from sos.user_files import resolve_path
+from sos.base.text_input import trim
+from sos.config.model import Address, parse_http_listener
+from sos.config.user_files import resolve_path
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from rich.console import Console
 
 from sos.cli.presign import presign
-from sos.config import Address, Config
+from sos.config.loader import Address, Config
 
 
 def show_endpoints(

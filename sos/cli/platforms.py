@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from sos.errors import StartRefused
+from sos.base.errors import StartRefused
 
 
 def require_linux(command: str) -> None:

@@ -7,7 +7,7 @@ import hmac
 import time
 from urllib.parse import quote
 
-from sos.config import Address
+from sos.config.loader import Address
 
 
 def presign(

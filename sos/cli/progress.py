@@ -12,8 +12,8 @@ from rich.markup import escape
 from rich.status import Status
 
 from sos.admin.client import AdminUnreachable, WaitsForRoom, ask
-from sos.errors import StartRefused
-from sos.settings import Address
+from sos.base.errors import StartRefused
+from sos.config.model import Address
 
 READY: Final = "ready"
 _ASK_S: Final = 0.05

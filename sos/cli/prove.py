@@ -22,18 +22,17 @@ from rich.text import Text
 
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.platforms import require_linux
-from sos.prove.breaking import FAULTS, check_local
-from sos.prove.client import Credentials
-from sos.prove.document import to_document
-from sos.prove.judge import Finding, Verdict
-from sos.prove.local import LocalCluster, NodeTrouble
-from sos.prove.page import render
-from sos.prove.picture import format_time
-from sos.prove.properties import EXTRAS, WORDS, Property
-from sos.prove.run import BucketInUse, Plan, Report, Run
-from sos.prove.s3 import Endpoint, parse_endpoint
-from sos.prove.story import tell
-from sos.prove.words import (
+from sos.config.user_files import clean_pem, read_file
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.explanation import tell
+from sos.tools.prove.html_report import render
+from sos.tools.prove.json_report import to_document
+from sos.tools.prove.local import LocalCluster, NodeTrouble
+from sos.tools.prove.nemesis import FAULTS, check_local
+from sos.tools.prove.properties import EXTRAS, WORDS, Property
+from sos.tools.prove.run import BucketInUse, Plan, Report, Run
+from sos.tools.prove.s3 import Endpoint, parse_endpoint
+from sos.tools.prove.text_report import (
     basis,
     broken_meanwhile,
     headline,
@@ -43,7 +42,8 @@ from sos.prove.words import (
     title_of,
     verdict_on,
 )
-from sos.user_files import clean_pem, read_file
+from sos.tools.prove.timeline import format_time
+from sos.tools.prove.verdict import Finding, Verdict
 
 _EXIT: Final = {Verdict.HELD: 0, Verdict.VIOLATED: 1, Verdict.INCONCLUSIVE: 2}
 _EXIT_INTERRUPTED: Final = 130

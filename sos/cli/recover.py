@@ -10,15 +10,15 @@ from functools import partial
 
 import click
 
+from sos.base.clock import SystemClock
+from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.base.text_input import split_list
 from sos.cli.options import DIRECTORY, UserPath, confirm, fail
-from sos.clock import SystemClock
-from sos.config import parse_address
-from sos.core.recovery import Plan, Survey
-from sos.core.recovery import recover as recover_directory
-from sos.disk import OwnersDisk
-from sos.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.cluster.recovery.force_recover import Plan, Survey
+from sos.cluster.recovery.force_recover import recover as recover_directory
+from sos.config.loader import parse_address
+from sos.host.disk import OwnersDisk
 from sos.raft.epochs import count_of
-from sos.text_input import split_list
 
 
 class _Heard(Enum):

@@ -10,17 +10,17 @@ from queue import SimpleQueue
 
 import click
 
-from sos.catalog.model import NodeId
+from sos.base.clock import SystemClock, SystemIds
+from sos.base.limits import READ_BARRIER_S_MAX
+from sos.catalog.schema.model import NodeId
 from sos.cli.options import DIRECTORY, TRIMMED, confirm
-from sos.clock import SystemClock, SystemIds
-from sos.config import parse_address
-from sos.core.recovery import member_list
-from sos.core.returning import declare_moved, rejoin_empty
-from sos.disk import OwnersDisk
-from sos.limits import READ_BARRIER_S_MAX
-from sos.raft.identity import lock_stopped
+from sos.cluster.bootstrap.identity import lock_stopped
+from sos.cluster.recovery.force_recover import member_list
+from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
+from sos.config.loader import parse_address
+from sos.config.model import reached_at
+from sos.host.disk import OwnersDisk
 from sos.raft.members import Member, MemberList
-from sos.settings import reached_at
 
 
 @click.command()

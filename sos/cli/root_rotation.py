@@ -6,13 +6,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from sos import root_keys
 from sos.admin.authentication import ROTATE_ROOT_PATH
 from sos.admin.client import AnswerLost, SecretSource, ask_signed, fixed_secret
 from sos.admin.directory_proof import placed_secret
 from sos.cli.credentials import cluster_key, environment_root_secret
 from sos.cli.options import CommandFailed, fail
-from sos.config import Address
+from sos.config import root_keys_file
+from sos.config.loader import Address
 
 _ANSWER_S_MAX: Final = 30.0  # a commit between two read barriers
 _IF_DONE: Final = (
@@ -59,10 +59,10 @@ def _credentials(data: str | None, key_file: str | None) -> dict[str, SecretSour
         found["the cluster key"] = fixed_secret(key)
     if data is not None:
         with suppress(OSError, ValueError):  # the directory alone is enough
-            if secret := root_keys.read_file(data).secret_key:
+            if secret := root_keys_file.read_file(data).secret_key:
                 found["the secret in root-keys"] = fixed_secret(secret)
     if secret := environment_root_secret():
-        found[root_keys.SECRET_VARIABLE] = fixed_secret(secret)
+        found[root_keys_file.SECRET_VARIABLE] = fixed_secret(secret)
     if not found:
         fail(
             "a credential is needed: give --data DIR of the node or --cluster-key-file, or set "

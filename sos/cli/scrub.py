@@ -21,11 +21,11 @@ from sos.admin.client import (
     ask_document,
     for_terminal,
 )
+from sos.base.errors import OTHER_COPIES_ADVICE
 from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
-from sos.config import Address
-from sos.errors import OTHER_COPIES_ADVICE
+from sos.config.loader import Address
 
 _ASK_S: Final = 0.25
 _SILENT_S_MAX: Final = 15.0  # nodes tell every 2 s; a gateway that restarts takes a second

@@ -14,11 +14,11 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
-from sos.catalog_copy import CatalogCopy
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
-from sos.config import Address
-from sos.settings import parse_address, reached_at
+from sos.config.loader import Address
+from sos.config.model import parse_address, reached_at
+from sos.link.snapshot_progress import CatalogCopy
 
 _MIB: Final = 1 << 20
 _WATCHED_S_MAX: Final = 3.0  # so long a live view may show the table of a node that stands still

@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from sos.base.errors import EXIT_USAGE
 from sos.cli.options import UserPath, fail
 from sos.cli.progress import LiveLine
-from sos.errors import EXIT_USAGE
-from sos.verify.directory import NotVerifiable, verify_directory
-from sos.verify.findings import Finding, Progress
+from sos.tools.verify.directory import NotVerifiable, verify_directory
+from sos.tools.verify.findings import Finding, Progress
 
 _MIB = 1024 * 1024
 _ADVICE = "delete nothing, and start the node: it mends from the others, or says what to do; then `sos scrub --now`"

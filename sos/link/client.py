@@ -7,14 +7,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, cast
 
-from sos.catalog.answers import Rejection, Result
-from sos.catalog.codec import decode_result, encode_command
-from sos.catalog.commands import Command
-from sos.catalog.model import BlobId
-from sos.clock import Clock, IdSource
-from sos.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Unavailable
-from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Unavailable
+from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.catalog.schema.codec import decode_result, encode_command
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.results import Rejection, Result
 from sos.link.path import Address
+from sos.link.pending import Operations, Rounds
 from sos.link.protocol import (
     VERSION,
     Barrier,
@@ -26,8 +27,7 @@ from sos.link.protocol import (
     decode_state,
     encode_frame,
 )
-from sos.link.waiting import Operations, Rounds
-from sos.sockets import adopt
+from sos.net.sockets import adopt
 
 _END_JOBS_S: Final = 1.0  # one may wait for a disk
 _RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connect costs 50 us

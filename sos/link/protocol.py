@@ -11,11 +11,11 @@ from dataclasses import field
 from enum import IntEnum
 from typing import Any, Final
 
-from sos.catalog.model import BlobId, NodeId
-from sos.levels import LEVEL
-from sos.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
-from sos.packing import PackingError, pack, unpack
-from sos.values import value
+from sos.base.features import LEVEL
+from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.model import BlobId, NodeId
 
 _LENGTH: Final = struct.Struct(">I")
 REQUEST_ID_BYTES: Final = 16

@@ -7,7 +7,7 @@ import socket
 import struct
 from typing import Any, Final, Protocol, cast
 
-from sos.catalog.model import BlobId
+from sos.catalog.schema.model import BlobId
 from sos.link.path import Address
 from sos.link.protocol import (
     VERSION,

@@ -1,4 +1,4 @@
-"""The types that the users of Raft see; whoever needs an interface declares it here (StateMachine, Links)."""
+"""The types that the users of Raft see; whoever needs an interface declares it here (StateMachine, Links). Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import Protocol, TypeAlias
 
-from sos.errors import EXIT_DAMAGE, StartRefused
-from sos.limits import (
+from sos.base.errors import EXIT_DAMAGE, StartRefused
+from sos.base.limits import (
     COMMIT_S_MAX,
     ELECTION_S_MAX,
     ELECTION_S_MIN,
@@ -20,7 +20,7 @@ from sos.limits import (
     RAFT_BATCH_BYTES,
     READ_BARRIER_S_MAX,
 )
-from sos.values import value
+from sos.base.values import value
 
 NodeId: TypeAlias = str  # "name@incarnation" (protocols.md 1)
 

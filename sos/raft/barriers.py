@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.clock import Clock
+from sos.base.clock import Clock
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
-from sos.raft.reads import BarrierQuestions, LocalBarrier, ReadRounds, RemoteBarrier
+from sos.raft.read_index import BarrierQuestions, LocalBarrier, ReadRounds, RemoteBarrier
 
 AGAIN_S: Final = 0.25  # a question or round without an answer is repeated after this
 PAUSE_S: Final = 0.02

@@ -2,7 +2,7 @@
 
 Kept of the library: elections, vote rules, the log matching of a sanitized append, the commit rule, the
 no-op at a term's start, stepping down. Replaced: journal, transport, apply, snapshots, compaction, membership,
-commands and the sending of entries (decision record 1 says why; tests/sim/switches.py turns each hook off).
+commands and the sending of entries (decision record 1 says why; tests/support/raft_sim/switches.py turns each hook off).
 
 Inside the library ``self.__x`` is looked up as ``self._SyncObj__x``, so a method of that name overrides it.
 """
@@ -20,8 +20,8 @@ from pysyncobj import SyncObj, SyncObjConf, syncobj
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from sos.clock import Clock
-from sos.errors import EXIT_BUG, StartRefused
+from sos.base.clock import Clock
+from sos.base.errors import EXIT_BUG, StartRefused
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"

@@ -8,8 +8,8 @@ from typing import Final
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId
 from sos.raft.engine import COMMAND, SosRaft
-from sos.raft.feed import Feed
 from sos.raft.members import ListHistory, MemberList, check_change
+from sos.raft.replication import Feed
 
 SCAN_ENTRIES: Final = 4096
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeAlias
 
-from sos.errors import SosError
-from sos.levels import check_version
-from sos.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
-from sos.packing import PackingError, pack, unpack
+from sos.base.errors import SosError
+from sos.base.features import check_version
+from sos.base.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
 from sos.raft.members import NODE_ID, Member, MemberList
-from sos.values import value
 
 APP_BYTE: Final = b"\xc1"
 MEMBERS_BYTE: Final = b"\x02"
@@ -282,7 +282,7 @@ def encode_members(members: MemberList) -> bytes:
     """The payload of a list entry: 0x02, then ``[tag, 1, [[node, name, address, blob, s3, leaving]...]]``.
 
     Once the cluster was recovered: ``[tag, 2, epoch, [...]]``; until then what the release before it reads. The
-    catalog reads the same bytes when the entry is applied (``catalog/codec.py``).
+    catalog reads the same bytes when the entry is applied (``catalog/schema/codec.py``).
     """
     rows = [
         [m.node, m.name, m.address, m.blob_address, m.s3_address, m.leaving]

@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection, Mapping
 from random import Random
 from typing import Final, assert_never
 
-from sos.clock import Clock, IdSource
-from sos.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,
@@ -26,15 +26,15 @@ from sos.raft.api import (
     RefusedReason,
     StateMachine,
 )
-from sos.raft.applying import Applying
+from sos.raft.apply import Applying
 from sos.raft.barriers import Barriers
-from sos.raft.candidacy import Candidacy
+from sos.raft.election import Candidacy
 from sos.raft.engine import SosRaft, check_library
-from sos.raft.feed import Feed
-from sos.raft.following import Following
+from sos.raft.follower import Following
 from sos.raft.members import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
+from sos.raft.replication import Feed
 from sos.raft.snapshot import (
     InstallDecision,
     SnapshotPoint,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sos.clock import Clock
-from sos.failpoints import hit
+from sos.base.clock import Clock
+from sos.base.failpoints import hit
 from sos.raft.api import (
     Applied,
     Entry,

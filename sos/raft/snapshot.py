@@ -11,7 +11,7 @@ from enum import Enum
 from typing import TypeAlias
 
 from sos.raft.api import LogDetached
-from sos.raft.sanitize import LogView
+from sos.raft.append_check import LogView
 
 BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # command, index, term
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final, Protocol
 
-from sos.catalog.model import ANONYMOUS, AccessKeyId
-from sos.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
-from sos.limits import GIB, MIB, STREAMED_BYTES_MAX
-from sos.s3.dates import format_http_date
+from sos.base.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
+from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
+from sos.base.telemetry import log, request_context
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
+from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
+from sos.s3.error_map import unavailable_error
 from sos.s3.errors import (
     AccessDenied,
     BadRequest,
@@ -24,33 +26,31 @@ from sos.s3.errors import (
     SlowDown,
 )
 from sos.s3.exchange import XML, Exchange, RequestIds, Response
-from sos.s3.head import parse_head, printable
-from sos.s3.payload_hash import add_payload_hash, lacks_payload_hash
+from sos.s3.http.head import parse_head, printable
+from sos.s3.http.parser import render_head
+from sos.s3.http.proxies import TrustedProxies
+from sos.s3.http.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
+from sos.s3.http.response import AnswerSender
 from sos.s3.probes import PROBE_PATHS, Probes
-from sos.s3.proxies import TrustedProxies
-from sos.s3.refusals import unavailable_error
-from sos.s3.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
+from sos.s3.protocol.dates import format_http_date
+from sos.s3.protocol.retries import attempt_number
+from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
-from sos.s3.retries import attempt_number
-from sos.s3.sending import AnswerSender
-from sos.s3.target import Kind, host_bucket, may_name_bucket, parse_target
-from sos.s3.wire import render_head
-from sos.s3.xml import render_error
-from sos.service.access import ADMISSION, SERVED_INDEX
-from sos.telemetry import log, request_context
+from sos.s3.routing.target import Kind, host_bucket, may_name_bucket, parse_target
+from sos.service.catalog_client import ADMISSION, SERVED_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from sos.clock import Clock, IdSource
-    from sos.s3.connection import Connection
+    from sos.base.clock import Clock, IdSource
+    from sos.base.telemetry import Metrics
+    from sos.s3.auth.authenticate import Gate
     from sos.s3.exchange import Client, RawBody
-    from sos.s3.gate import Gate
-    from sos.s3.head import RequestHead
-    from sos.s3.request_body import RequestBody
-    from sos.s3.target import S3Settings, Target
-    from sos.s3.wire import WireError, WireHead
-    from sos.telemetry import Metrics
+    from sos.s3.http.connection import Connection
+    from sos.s3.http.head import RequestHead
+    from sos.s3.http.parser import WireError, WireHead
+    from sos.s3.http.request_body import RequestBody
+    from sos.s3.routing.target import S3Settings, Target
 
 # A body that nobody takes yet lies in two buffers of TLS, which never shrink, and in its queue.
 _TLS_COPIES: Final = 3

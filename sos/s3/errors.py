@@ -1,4 +1,4 @@
-"""Every error a client can see: one class per S3 code.
+"""Every error a client can see: one class per S3 code. Pure.
 
 Source: s3.md section 9 (S3 API, error responses). Status and code are contract, message text is not.
 A class states its status, default message and the extra elements in their order; an instance gives their values:

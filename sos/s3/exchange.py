@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
 
-    from sos.catalog.model import AccessKeyId, AccessKeyRecord
-    from sos.clock import IdSource
-    from sos.s3.head import RequestHead
-    from sos.s3.sigv4 import Verified
-    from sos.s3.target import Target
+    from sos.base.clock import IdSource
+    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+    from sos.s3.auth.sigv4 import Verified
+    from sos.s3.http.head import RequestHead
+    from sos.s3.routing.target import Target
 
 XML = ("Content-Type", "application/xml")
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from sos.errors import Unavailable
+from sos.base.errors import Unavailable
 from sos.s3.errors import RETRY
 from sos.s3.exchange import Response
-from sos.s3.target import host_bucket
+from sos.s3.routing.target import host_bucket
 
 if TYPE_CHECKING:
-    from sos.s3.head import RequestHead
-    from sos.service.access import CatalogAccess
+    from sos.s3.http.head import RequestHead
+    from sos.service.catalog_client import CatalogAccess
 
 _MINIO_BUCKET: Final = "minio"
 # "_sos" is not a valid bucket name, so these paths hide no object.

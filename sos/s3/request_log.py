@@ -9,14 +9,14 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from sos.telemetry import log
+from sos.base.telemetry import log
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from sos.s3.connection import Connection
-    from sos.s3.head import RequestHead
-    from sos.s3.wire import WireHead
+    from sos.s3.http.connection import Connection
+    from sos.s3.http.head import RequestHead
+    from sos.s3.http.parser import WireHead
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
 _TEXT_CHARS_MAX: Final = 256

@@ -6,20 +6,20 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from sos.catalog.answers import Rejection
-from sos.catalog.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
-from sos.catalog.model import CANONICAL_ID, AccountId, account_number
-from sos.errors import NotYet
-from sos.limits import UPLOADS_AT_ONCE_MAX
+from sos.base.errors import NotYet
+from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
+from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
+from sos.catalog.schema.results import Rejection
 
 if TYPE_CHECKING:
     from collections.abc import Set
 
-    from sos.catalog.answers import KeyPage, Result, VersionPage, VersionPosition
-    from sos.catalog.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
-    from sos.catalog.views import View
-    from sos.clock import Clock
-    from sos.service.access import CatalogAccess
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
+    from sos.catalog.schema.results import KeyPage, Result, VersionPage, VersionPosition
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
 
 
 class BucketService:
@@ -179,7 +179,7 @@ class BucketService:
     ) -> KeyPage | Rejection:
         """One page of the keys and common prefixes that are greater than ``after``; one snapshot.
 
-        ``is_inside``, ``ends_inside``: of pages that end early, as ``sos.catalog.pages.list_keys`` says.
+        ``is_inside``, ``ends_inside``: of pages that end early, as ``sos.catalog.store.list_objects.list_keys`` says.
         """
 
         def query(view: View) -> KeyPage | Rejection:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 
-from sos.limits import COMMIT_S_MAX
+from sos.base.limits import COMMIT_S_MAX
 
 
 def conflict_attempts() -> Iterator[None]:

@@ -11,20 +11,20 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, NamedTuple
 
-from sos.catalog.commands import FINGERPRINT_BYTES
-from sos.catalog.fields import (
+from sos.base.packing import pack
+from sos.catalog.schema.commands import FINGERPRINT_BYTES
+from sos.catalog.schema.fields import (
     checksum_fields,
     condition_fields,
     headers_fields,
     lock_fields,
     source_condition_fields,
 )
-from sos.catalog.upload_codec import listed_fields
-from sos.packing import pack
+from sos.catalog.schema.upload_codec import listed_fields
 
 if TYPE_CHECKING:
-    from sos.catalog.commands import DeleteEntry
-    from sos.catalog.model import AccessKeyId, WriteCondition
+    from sos.catalog.schema.commands import DeleteEntry
+    from sos.catalog.schema.model import AccessKeyId, WriteCondition
     from sos.service.requests import (
         CompleteRequest,
         CopyRequest,

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.model import ANONYMOUS
+from sos.catalog.schema.model import ANONYMOUS
 
 if TYPE_CHECKING:
-    from sos.catalog.model import AccessKeyId, BucketRecord
-    from sos.catalog.views import View
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord
+    from sos.catalog.store.views import View
 
 _ROWS_MAX: Final = 4096
 

@@ -8,23 +8,23 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from sos.catalog.answers import PartFault, PartRefused, Rejection
-from sos.catalog.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
-from sos.catalog.lifecycle import first_abort
-from sos.catalog.model import Stored
+from sos.base.errors import Corruption
+from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.catalog.rules.conditions import source_allows, without_future
-from sos.catalog.rules.current import lifecycle
-from sos.catalog.rules.upload import whole_algorithm
-from sos.errors import Corruption
-from sos.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.catalog.rules.multipart import whole_algorithm
+from sos.catalog.rules.versions import lifecycle
+from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
+from sos.catalog.schema.lifecycle import first_abort
+from sos.catalog.schema.model import Stored
+from sos.catalog.schema.results import PartFault, PartRefused, Rejection
 from sos.service import invocations
-from sos.service.reading import SOURCE_REJECTIONS, marker_refusal
+from sos.service.object_reader import SOURCE_REJECTIONS, marker_refusal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from sos.catalog.answers import Result, UploadPage
-    from sos.catalog.model import (
+    from sos.base.clock import Clock, IdSource
+    from sos.catalog.schema.model import (
         AccessKeyId,
         BlobRecord,
         Body,
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
         UploadId,
         UploadRecord,
     )
-    from sos.catalog.views import View
-    from sos.clock import Clock, IdSource
-    from sos.service.access import CatalogAccess
-    from sos.service.copied import Copier
-    from sos.service.reading import ObjectReader
+    from sos.catalog.schema.results import Result, UploadPage
+    from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
+    from sos.service.catalog_client import CatalogAccess
+    from sos.service.object_reader import ObjectReader
     from sos.service.requests import (
         CompleteRequest,
         CreateUploadRequest,
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
         UploadBody,
         UploadDigests,
     )
-    from sos.service.storing import BodyStore
+    from sos.service.server_side_copy import Copier
 
 T = TypeVar("T")
 _PARTS: Final = 256  # looked up at a time: others wait meanwhile

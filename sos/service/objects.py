@@ -8,8 +8,11 @@ from __future__ import annotations
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.catalog.answers import Rejection
-from sos.catalog.commands import (
+from sos.base.errors import Corruption, NotAllowed
+from sos.base.failpoints import hit
+from sos.base.limits import COMMIT_S_MAX, INLINE_BYTES_MAX, OBJECT_BYTES_MAX
+from sos.catalog.rules.conditions import without_future, write_refusal
+from sos.catalog.schema.commands import (
     CopyObject,
     DeleteObject,
     DeleteObjects,
@@ -19,29 +22,26 @@ from sos.catalog.commands import (
     PutObjectLock,
     PutObjectTags,
 )
-from sos.catalog.model import ALWAYS, WriteCondition
-from sos.catalog.rules.conditions import without_future, write_refusal
-from sos.errors import Corruption, NotAllowed
-from sos.failpoints import hit
-from sos.limits import COMMIT_S_MAX, INLINE_BYTES_MAX, OBJECT_BYTES_MAX
+from sos.catalog.schema.model import ALWAYS, WriteCondition
+from sos.catalog.schema.results import Rejection
 from sos.service import invocations
-from sos.service.reading import SOURCE_REJECTIONS, ObjectReader, find_record, marker_refusal
+from sos.service.object_reader import SOURCE_REJECTIONS, ObjectReader, find_record, marker_refusal
 from sos.service.requests import Found, Target
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from sos.blob.fetch import BlobReader
-    from sos.catalog.answers import Result
-    from sos.catalog.commands import DeleteEntry
-    from sos.catalog.model import AccessKeyId, BlobRecord, Body, Checksum, ObjectRecord
-    from sos.catalog.views import View
-    from sos.clock import Clock
-    from sos.service.access import CatalogAccess
-    from sos.service.copied import Copier
+    from sos.base.clock import Clock
+    from sos.blob.reader import BlobReader
+    from sos.catalog.schema.commands import DeleteEntry
+    from sos.catalog.schema.model import AccessKeyId, BlobRecord, Body, Checksum, ObjectRecord
+    from sos.catalog.schema.results import Result
+    from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
+    from sos.service.catalog_client import CatalogAccess
     from sos.service.lookups import Lookups
-    from sos.service.members import MemberAddresses
-    from sos.service.reading import Finding
+    from sos.service.object_reader import Finding
+    from sos.service.peers import MemberAddresses
     from sos.service.requests import (
         CopyRequest,
         Invocation,
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
         UploadBody,
         UploadDigests,
     )
-    from sos.service.storing import BodyStore
+    from sos.service.server_side_copy import Copier
 
 _WRITERS_MAX: Final = 4096
 

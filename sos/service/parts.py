@@ -5,15 +5,15 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from sos.errors import Corruption
+from sos.base.errors import Corruption
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
-    from sos.blob.handshake import PeerAddress
-    from sos.blob.pinning import Pinning
-    from sos.catalog.model import BlobId, Checksum, NodeId, UploadId
-    from sos.catalog.views import View
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.rpc.pin_keeper import Pinning
+    from sos.catalog.schema.model import BlobId, Checksum, NodeId, UploadId
+    from sos.catalog.store.views import View
 
 
 class Segment(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from sos.catalog.model import (
+from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
     STANDARD_CLASS,
@@ -16,9 +16,9 @@ from sos.catalog.model import (
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
-    from sos.blob.handshake import PeerAddress
-    from sos.catalog.commands import ListedPart
-    from sos.catalog.model import (
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.catalog.schema.commands import ListedPart
+    from sos.catalog.schema.model import (
         AccessKeyId,
         Checksum,
         ChecksumAlgorithm,

@@ -10,13 +10,13 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from tests import ledger
-from tests.chaos.births import births
 from tests.chaos.driver import ChaosRun, Report
+from tests.chaos.formation import births
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
 from tests.chaos.verdict import contradictions
-from tests.faults.capabilities import ABILITIES, JAIL, missing, table
+from tests.support import ledger
+from tests.support.faults.capabilities import ABILITIES, JAIL, missing, table
 
 _JAILED: Final = "CHAOS_RUN_IS_JAILED"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import boto3
 from botocore.config import Config
 
-from sos.limits import KIB, MIB
+from sos.base.limits import KIB, MIB
 
 _FILE = Path(__file__).parents[2] / "docs" / "deploy" / "compose.yaml"
 _PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}

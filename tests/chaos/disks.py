@@ -10,12 +10,12 @@ from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from sos.blob.layout import FAN_OUT
-from sos.errors import EXIT_DISK
-from tests.chaos.bed import Bed, NotFired, Strike
-from tests.faults import tmpfs
-from tests.faults.strace import Injection, injected
-from tests.integration.cluster import TestNode
+from sos.base.errors import EXIT_DISK
+from sos.blob.store.layout import FAN_OUT
+from tests.chaos.cluster import Bed, NotFired, Strike
+from tests.support.cluster.nodes import TestNode
+from tests.support.faults import tmpfs
+from tests.support.faults.strace import Injection, injected
 
 _SYNC_S: Final = 60.0
 _ROTTEN_MAX: Final = 5

@@ -16,19 +16,19 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from tests.chaos import rest, verdict
-from tests.chaos.bed import Bed, NotFired, Strike
+from tests.chaos import final_checks, verdict
+from tests.chaos.availability import Pulse
+from tests.chaos.cluster import Bed, NotFired, Strike
 from tests.chaos.load import MixedLoad, Recorder, position_of
+from tests.chaos.multi_key_clients import Visitors
 from tests.chaos.nemeses import NEMESES, Nemesis
 from tests.chaos.proof import Proof
-from tests.chaos.pulse import Pulse
-from tests.chaos.visitors import Visitors
-from tests.checkers.history import Kind, Op, groups, write_history
-from tests.faults.capabilities import missing
-from tests.faults.plan import Fault, pairs, singles
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
-from tests.load.client import Connection, ConnectionLost, Credentials
-from tests.progress import Progress
+from tests.support.checkers.history import Kind, Op, groups, write_history
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
+from tests.support.faults.capabilities import missing
+from tests.support.faults.plan import Fault, pairs, singles
+from tests.support.progress import Progress
+from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
 BUCKET: Final = "chaos"
 CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
@@ -354,7 +354,7 @@ class ChaosRun:
         except AssertionError as error:
             problems.append(f"alive: {error}: {await self._rows()}")
         await self._read_back(recorder)
-        for check in (rest.catalogs_agree, rest.inventories_are_clean):
+        for check in (final_checks.catalogs_agree, final_checks.inventories_are_clean):
             problems += await asyncio.to_thread(_all, check, self._bed.nodes)
 
     async def _check_stopped(self) -> None:
@@ -365,10 +365,12 @@ class ChaosRun:
         for node, code in zip(nodes, await asyncio.gather(*stopping), strict=True):
             if code != 0:
                 problems.append(f"stop: {node.name} ended with {code}\n{node.log_alarms()}")
-        sound = [asyncio.to_thread(_all, rest.directories_are_sound, [node]) for node in nodes]
+        sound = [
+            asyncio.to_thread(_all, final_checks.directories_are_sound, [node]) for node in nodes
+        ]
         for found in await asyncio.gather(*sound):
             problems += found
-        for check in (rest.journals_agree, rest.logs_are_quiet):
+        for check in (final_checks.journals_agree, final_checks.logs_are_quiet):
             problems += await asyncio.to_thread(_all, check, nodes)
 
     async def _rows(self) -> object:

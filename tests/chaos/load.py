@@ -16,8 +16,8 @@ from typing import NamedTuple
 from urllib.parse import quote
 from xml.etree import ElementTree
 
-from tests.checkers.history import NONE, Kind, Op
-from tests.load.client import Answer, Connection, ConnectionLost, Credentials
+from tests.support.checkers.history import NONE, Kind, Op
+from tests.support.s3.load_client import Answer, Connection, ConnectionLost, Credentials
 
 NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 OPS_PER_KEY = 150  # then a fresh key: the checker's cost grows with what is pending on one key

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.chaos import disks, networks, processes
-from tests.chaos.bed import Bed, Strike
-from tests.faults.plan import Kind
+from tests.chaos.cluster import Bed, Strike
+from tests.support.faults.plan import Kind
 
 Act = Callable[[Bed, Strike], AbstractAsyncContextManager[None]]
 

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from tests.chaos.bed import Bed, Strike
-from tests.faults.links import (
+from tests.chaos.cluster import Bed, Strike
+from tests.support.faults.links import (
     Direction,
     NetworkFault,
     NotPossibleHere,

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.integration.changing import (
+from tests.support.cluster.membership import (
     Load,
     address_of,
     join,
@@ -23,8 +23,8 @@ from tests.integration.changing import (
     remove,
     replace,
 )
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import check_all, check_disk, make_bucket
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import check_all, check_disk, make_bucket
 
 Say = Callable[[str], None]
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Final
 
-from tests.chaos.bed import CRASH_POINTS, Bed, NotFired, Strike
-from tests.integration.cluster import TestNode, is_alive
+from tests.chaos.cluster import CRASH_POINTS, Bed, NotFired, Strike
+from tests.support.cluster.nodes import TestNode, is_alive
 
 _SYNC_S: Final = 60.0
 

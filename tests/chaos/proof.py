@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from sos.prove.judge import Finding, Verdict
-from sos.prove.properties import Property
-from sos.prove.run import Plan, Report, Run
-from sos.prove.s3 import Endpoint
-from sos.prove.story import tell
-from tests.integration.cluster import TestNode
-from tests.load.client import Credentials
+from sos.tools.prove.explanation import tell
+from sos.tools.prove.properties import Property
+from sos.tools.prove.run import Plan, Report, Run
+from sos.tools.prove.s3 import Endpoint
+from sos.tools.prove.verdict import Finding, Verdict
+from tests.support.cluster.nodes import TestNode
+from tests.support.s3.load_client import Credentials
 
 _REQUESTS_S: Final = 50.0  # beside the mixed load, which is the point of the run
 

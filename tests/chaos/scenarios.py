@@ -3,7 +3,7 @@
 The numbers are those of the fault plan's list: crashes in a write 1-15, leadership and partitions 16-33, sick machines
 34-46, rot and replacement 47-62, clients 63-73, authentication and node ports 74-89, core and gateways 90-99. What counts is
 that the fault is made; the plan's sizes and durations (10,000 clients, a million keys) are for runs by hand.
-``tests/unit/test_scenarios.py`` fails for a number without a test, and for a test that is no more.
+``tests/unit/harness/test_scenarios.py`` fails for a number without a test, and for a test that is no more.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ELSEWHERE: Final = {
     5: "tests/crash/test_put_failpoints.py::test_a_retry_after_the_answer_was_lost",
     6: "tests/crash/test_put_failpoints.py::test_killed_at",
     7: "tests/crash/test_put_failpoints.py::test_killed_at",
-    11: "tests/integration/test_return.py::test_a_death_while_a_copy_is_fetched_or_installed",
+    11: "tests/integration/test_catch_up.py::test_a_death_while_a_copy_is_fetched_or_installed",
     13: "tests/crash/test_command_failpoints.py::test_a_command_is_whole_or_absent",
     14: "tests/crash/test_put_failpoints.py::test_afterwards_all_is_kept_and_only_garbage_is_swept",
     28: "tests/hostile/test_node_port.py::test_a_recorded_connection_cannot_be_replayed",
@@ -30,23 +30,23 @@ ELSEWHERE: Final = {
     39: "tests/integration/test_full_disk.py::test_a_full_disk_at_start_is_a_message_and_an_exit_code",
     45: "tests/integration/test_refusals.py::test_without_memory_newcomers_are_refused_and_uploads_go_on",
     49: "tests/integration/test_scrub.py::test_damage_on_all_members_is_listed_and_never_bytes",
-    50: "tests/integration/test_returning.py::test_a_damaged_part_is_put_aside_and_healed",
-    51: "tests/integration/test_returning.py::test_a_damaged_part_is_put_aside_and_healed",
-    52: "tests/integration/test_returning.py::test_a_damaged_part_is_put_aside_and_healed",
+    50: "tests/integration/test_rebuild.py::test_a_damaged_part_is_put_aside_and_healed",
+    51: "tests/integration/test_rebuild.py::test_a_damaged_part_is_put_aside_and_healed",
+    52: "tests/integration/test_rebuild.py::test_a_damaged_part_is_put_aside_and_healed",
     55: "tests/crash/test_member_kill.py::test_a_change_goes_on_whoever_dies",
     56: "tests/integration/test_wiped.py::test_copies_of_directories_are_refused",
-    57: "tests/integration/test_return.py::test_a_resync_goes_on_after_another_died",
+    57: "tests/integration/test_catch_up.py::test_a_resync_goes_on_after_another_died",
     60: "tests/integration/test_upgrade.py::test_a_rolling_upgrade_and_back",
     61: "tests/integration/test_wiped.py::test_copies_of_directories_are_refused",
-    63: "tests/hostile/test_s3_leavers.py::test_who_leaves_a_put_anywhere_changes_nothing",
+    63: "tests/hostile/test_s3_disconnects.py::test_who_leaves_a_put_anywhere_changes_nothing",
     64: "tests/compat/test_bad_input.py::test_bad_input_gets_its_exact_answer",
-    65: "tests/hostile/test_crowd.py::test_a_slow_crowd_hinders_nobody_and_goes",
+    65: "tests/hostile/test_flood.py::test_a_slow_crowd_hinders_nobody_and_goes",
     66: "tests/hostile/test_s3_raw.py::test_huge_headers",
     67: "tests/hostile/test_s3_raw.py::test_ambiguous_framing_is_refused_and_closed",
     68: "tests/integration/test_s3_connection.py::test_continue_is_sent_only_when_nothing_stands_against_the_body",
     69: "tests/hostile/test_s3_raw.py::test_hostile_documents_are_refused_cheaply",
     70: "tests/hostile/test_s3_raw.py::test_compressed_bodies_are_stored_as_sent",
-    71: "tests/hostile/test_s3_leavers.py::test_no_file_is_named_by_a_key",
+    71: "tests/hostile/test_s3_disconnects.py::test_no_file_is_named_by_a_key",
     72: "tests/compat/test_operations.py::test_ranges",
     73: "tests/property/test_catalog_keys.py::test_a_common_prefix_costs_one_seek",  # forged tokens: unit/test_s3_listing
     74: "tests/hostile/test_auth_matrix.py::test_no_route_opens_to_a_stranger",
@@ -58,7 +58,7 @@ ELSEWHERE: Final = {
     80: "tests/hostile/test_auth_matrix.py::test_no_route_opens_to_a_stranger",
     81: "tests/hostile/test_auth_matrix.py::test_no_route_opens_to_a_stranger",
     82: "tests/integration/test_limited_keys.py::test_rotation_keeps_the_limits",
-    83: "tests/integration/test_guests.py::test_who_may_add_objects_replaces_none_of_others",
+    83: "tests/integration/test_cross_account.py::test_who_may_add_objects_replaces_none_of_others",
     84: "tests/hostile/test_auth_matrix.py::test_the_signature_of_one_path_opens_no_other",
     85: "tests/hostile/test_node_port.py::test_half_a_handshake_is_closed_in_time",
     86: "tests/hostile/test_node_port.py::test_msgpack_bombs_after_authentication",
@@ -68,6 +68,6 @@ ELSEWHERE: Final = {
     93: "tests/integration/test_gateway_faults.py::test_a_gateway_that_never_ends_its_read_pins_no_pages",
     94: "tests/integration/test_gateway_faults.py::test_a_link_that_breaks_at_any_message_swaps_once",
     95: "tests/integration/test_gateway_faults.py::test_reads_go_on_while_the_catalog_grows",
-    97: "tests/integration/test_return.py::test_gateways_serve_while_a_copy_is_installed",
+    97: "tests/integration/test_catch_up.py::test_gateways_serve_while_a_copy_is_installed",
     99: "tests/chaos/test_chaos.py::test_one_hot_key_while_leaders_die",
 }  # fmt: skip

@@ -11,9 +11,9 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Final
 
-from tests.chaos import rest
+from tests.chaos import final_checks
 from tests.chaos.driver import ChaosRun
-from tests.progress import Progress
+from tests.support.progress import Progress
 
 _SAMPLE_S: Final = 5.0
 _WARM_UP: Final = 0.25  # of the run, in which caches and pools fill up ...
@@ -65,23 +65,23 @@ class Soak(ChaosRun):
         self.drifts = []
 
     async def _break(self) -> None:
-        samples: list[dict[str, rest.Usage]] = []
+        samples: list[dict[str, final_checks.Usage]] = []
         end, progress = time.monotonic() + self._seconds, Progress()
         while time.monotonic() < end:
             await asyncio.sleep(_SAMPLE_S)
-            samples.append(await asyncio.to_thread(rest.usage, self._bed.nodes))
+            samples.append(await asyncio.to_thread(final_checks.usage, self._bed.nodes))
             progress.tell(lambda: f"{len(samples)} samples")
         self.drifts = list(drifts(samples))
         self._report.problems += [f"bounded: {drift}" for drift in self.drifts if drift.is_growth]
 
 
-def drifts(samples: Sequence[dict[str, rest.Usage]]) -> Iterator[Drift]:
+def drifts(samples: Sequence[dict[str, final_checks.Usage]]) -> Iterator[Drift]:
     """One for each number of each process and disk that was there all the time."""
     warm_up = min(int(_WARM_UP_S / _SAMPLE_S), len(samples) // 2)
     kept = samples[max(int(len(samples) * _WARM_UP), warm_up) :]
     third = max(1, len(kept) // 3)
     for name in sorted(set.intersection(*(set(sample) for sample in kept))):
-        for field in fields(rest.Usage):
+        for field in fields(final_checks.Usage):
             values = [getattr(sample[name], field.name) for sample in kept]
             if any(values):
                 yield Drift(

@@ -13,8 +13,8 @@ from typing import Any, Final
 import pytest
 
 from tests.chaos.nemeses import NEMESES
-from tests.faults.capabilities import missing, needs
-from tests.integration.cluster import REPOSITORY
+from tests.support.cluster.nodes import REPOSITORY
+from tests.support.faults.capabilities import missing, needs
 
 SECONDS: Final = float(os.environ.get("SOS_CHAOS_SECONDS", "20"))
 BIRTHS: Final = int(os.environ.get("SOS_CHAOS_BIRTHS", "1"))

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.faults.capabilities import needs
-from tests.faults.links import Direction, Links, NetworkFault, NotPossibleHere, around, ring
-from tests.faults.proxy import Proxies
-from tests.faults.wires import Wires
-from tests.integration.cluster import free_ports
+from tests.support.cluster.nodes import free_ports
+from tests.support.faults.capabilities import needs
+from tests.support.faults.links import Direction, Links, NetworkFault, NotPossibleHere, around, ring
+from tests.support.faults.proxy import Proxies
+from tests.support.faults.wires import Wires
 
 SILENT_S = 0.3
 NAMES = ("one", "two")

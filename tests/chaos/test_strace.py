@@ -5,8 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.faults.capabilities import needs
-from tests.faults.strace import injected
+from tests.support.faults.capabilities import needs
+from tests.support.faults.strace import injected
 
 _ROUNDS = 8  # one in two ended before
 _WRITER = """

@@ -9,8 +9,8 @@ from itertools import pairwise
 from typing import Final
 
 from tests.chaos.load import Recorder
-from tests.checkers.history import Kind, Op
-from tests.checkers.judging import judge
+from tests.support.checkers.history import Kind, Op
+from tests.support.checkers.judging import judge
 
 _WORDS: Final = {"P2": "linear", "P6": "listed", "P8": "fresh", "load": "load"}
 # Answers of the nodes that no order of events explains. All else may be a node that is not there yet.

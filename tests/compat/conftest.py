@@ -23,11 +23,11 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from sos.tls import tls_context
-from tests.compat.raw import Credentials, RawClient
-from tests.compat.tls import make_certificate
-from tests.integration import s3_single
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from sos.net.tls import tls_context
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.s3 import endpoint as s3_single
+from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.tls import make_certificate
 
 ENDPOINTS = os.environ.get("SOS_COMPAT_ENDPOINTS", "")
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tests.compat.conftest import Site
-from tests.compat.raw import RawResponse, crc32_base64
 from tests.compat.test_multipart import refused
+from tests.support.s3.raw_client import RawResponse, crc32_base64
 
 ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers"
 ENFORCED = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}

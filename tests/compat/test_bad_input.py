@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.bad_input import CONTENT, ELSEWHERE, KEY, ROWS, Case, Context, Row
 from tests.compat.conftest import Site
+from tests.support.s3.bad_input import CONTENT, ELSEWHERE, KEY, ROWS, Case, Context, Row
 
 CASES = [
     pytest.param(row, case, id=f"{row.text[:40]}-{case.name}") for row in ROWS for case in row.cases

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.compat.conftest import Site
-from tests.compat.raw import Mode, RawClient, RawResponse
+from tests.support.s3.raw_client import Mode, RawClient, RawResponse
 
 DIGITS = b"123456789"
 CRC64NVME = "rosUhgp5mIg="  # of DIGITS: the check value of its catalogue, ae8b14860a799888

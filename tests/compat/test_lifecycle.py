@@ -1,6 +1,6 @@
 """Lifecycle rules by boto3, over HTTP, over TLS, and with each request on another of three nodes (s3.md 1.3).
 
-What goes when is in ``tests/unit/test_catalog_lifecycle.py``, on a clock that moves.
+What goes when is in ``tests/unit/catalog/test_lifecycle.py``, on a clock that moves.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Object lock by boto3, over HTTP, over TLS, and with each request on another of three nodes (s3.md 1.3).
 
-What binds until when is in ``tests/unit/test_catalog_locks.py``, on a clock that moves.
+What binds until when is in ``tests/unit/catalog/test_locks.py``, on a clock that moves.
 """
 
 from __future__ import annotations

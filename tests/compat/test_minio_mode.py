@@ -11,12 +11,12 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from sos.s3.target import S3Settings
+from sos.s3.routing.target import S3Settings
 from tests.compat.conftest import Site
-from tests.compat.raw import Credentials
 from tests.compat.test_access import ENFORCED, WRITER, ask, policy
 from tests.compat.test_multipart import refused
-from tests.integration import s3_single
+from tests.support.s3 import endpoint as s3_single
+from tests.support.s3.raw_client import Credentials
 
 AWS = S3Settings()
 ANY_REGION = S3Settings(any_region=True)

@@ -12,7 +12,14 @@ from urllib.parse import unquote, unquote_plus
 import pytest
 
 from tests.compat.conftest import Site
-from tests.compat.raw import Credentials, Mode, RawClient, RawResponse, Signer, crc32_base64
+from tests.support.s3.raw_client import (
+    Credentials,
+    Mode,
+    RawClient,
+    RawResponse,
+    Signer,
+    crc32_base64,
+)
 
 SIZES = [0, 1, 5, 16 * 1024, 16 * 1024 + 1, 70_000, 3 * 1024 * 1024 + 17]
 ODD_KEYS = [

@@ -18,8 +18,8 @@ from pathlib import Path
 import boto3
 import pytest
 
-from sos.s3.target import is_bucket_name
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from sos.s3.routing.target import is_bucket_name
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 
 ROOT = Path(__file__).parents[2]
 with pytest.MonkeyPatch.context() as patch:

@@ -21,10 +21,10 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from sos.limits import MIB
-from sos.s3.target import S3Settings
-from tests.compat.tls import make_certificate
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, Endpoint, serve
+from sos.base.limits import MIB
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
+from tests.support.s3.tls import make_certificate
 
 PAGE = Path(__file__).parents[2] / "docs" / "reverse-proxy.md"
 # `scripts/check.py` puts the programs beside the interpreter.

@@ -14,26 +14,26 @@ from pathlib import Path
 
 import pytest
 
-from sos.blob.files import BlobFiles, prepare_directories
-from sos.blob.group import SmallBlob
-from sos.blob.layout import BEGUN, TEMPORARY, blob_path
-from sos.blob.turns import at_once
-from sos.catalog.model import BlobId
-from sos.checksum import crc64nvme
-from sos.errors import Corruption, DiskFull, FatalStop
-from sos.limits import MIB
-from tests.faults.points import armed
-from tests.faults.simdisk import SimDisk
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption, DiskFull, FatalStop
+from sos.base.limits import MIB
+from sos.blob.rate_limit import at_once
+from sos.blob.store.batch import SmallBlob
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.layout import BEGUN, TEMPORARY, blob_path
+from sos.catalog.schema.model import BlobId
+from tests.support.faults.points import armed
+from tests.support.faults.simdisk import SimDisk
 
 BLOB = BlobId(bytes(15) + b"\x07")
 OLD = BlobId(bytes(15) + b"\x08")
 
 _WRITER = """
 import asyncio, sys
-from sos import failpoints
-from sos.blob.files import BlobFiles
-from sos.blob.turns import at_once
-from sos.catalog.model import BlobId
+from sos.base import failpoints
+from sos.blob.store.files import BlobFiles
+from sos.blob.rate_limit import at_once
+from sos.catalog.schema.model import BlobId
 
 async def main() -> None:
     failpoints.arm(sys.argv[2], test_mode=True)

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.crash.calls import KINDS, PATHS, WRITE_KINDS, Run, run_path, sample, writes
-from tests.sim.nodes.schedule import listening
+from tests.support.crash.calls import KINDS, PATHS, WRITE_KINDS, Run, run_path, sample, writes
+from tests.support.node_sim.schedule import listening
 
 
 @pytest.mark.timeout(240)

@@ -14,10 +14,9 @@ from typing import Final
 
 import pytest
 
-from sos.errors import EXIT_DISK
-from tests.faults.capabilities import needs
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_DISK
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     check_all,
@@ -27,6 +26,7 @@ from tests.integration.stores import (
     request,
     until,
 )
+from tests.support.faults.capabilities import needs
 
 pytestmark = needs("strace")
 _KILL, _EIO, _ENOSPC = "signal=SIGKILL", "error=EIO", "error=ENOSPC"

@@ -20,9 +20,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.commands import Command
-from sos.catalog.store import CatalogStore
-from tests.unit.catalog_samples import (
+from sos.catalog.schema.commands import Command
+from sos.catalog.store.catalog_store import CatalogStore
+from tests.support.samples.catalog import (
     NODES,
     Entry,
     Log,
@@ -44,8 +44,8 @@ TORN_STATES_PER_COMMIT = 12
 CHECK = """
 import json, sys
 from pathlib import Path
-from sos.catalog.store import verify_snapshot
-from sos.errors import Corruption
+from sos.catalog.store.catalog_store import verify_snapshot
+from sos.base.errors import Corruption
 for line in sys.stdin:
     path = line.strip()
     try:
@@ -237,9 +237,9 @@ def test_without_fdatasync_the_same_check_finds_torn_states(
 
 APPLY = """
 import sys
-from sos import failpoints
-from sos.catalog.store import CatalogStore
-from tests.unit.catalog_samples import Log, create_bucket, inline_body, put
+from sos.base import failpoints
+from sos.catalog.store.catalog_store import CatalogStore
+from tests.support.samples.catalog import Log, create_bucket, inline_body, put
 failpoints.arm(sys.argv[2], test_mode=True)
 store, log = CatalogStore.open(sys.argv[1]), Log()
 store.apply([log.entry(create_bucket())])

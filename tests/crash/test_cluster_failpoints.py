@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.model import BlobId
-from sos.failpoints import NAMES
-from tests.integration.changing import address_of, member_arguments
-from tests.integration.cluster import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.failpoints import NAMES
+from sos.catalog.schema.model import BlobId
+from tests.support.cluster.membership import address_of, member_arguments
+from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     KIB,
     blob_file,
     blobs_on_disk,

@@ -15,9 +15,17 @@ from typing import Final
 
 import pytest
 
-from tests.faults.gates import arm, gate_of, restart
-from tests.integration.cluster import Cluster, TestNode, is_alive
-from tests.integration.stores import BUCKET, Reply, get_settled, make_bucket, put_ok, request, until
+from tests.support.cluster.nodes import Cluster, TestNode, is_alive
+from tests.support.cluster.objects import (
+    BUCKET,
+    Reply,
+    get_settled,
+    make_bucket,
+    put_ok,
+    request,
+    until,
+)
+from tests.support.faults.gates import arm, gate_of, restart
 
 _BEFORE_ANSWER: Final = "ack.before_send"  # of a gateway; the others are the leader's
 _MORE: Final = (

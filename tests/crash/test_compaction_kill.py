@@ -5,11 +5,19 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from sos.disk_sizes import free_bytes
-from tests.faults import tmpfs
-from tests.faults.capabilities import needs
-from tests.integration.cluster import READY_S, Cluster, TestNode
-from tests.integration.stores import KIB, MIB, check_all, content, delete_ok, make_bucket, put_ok
+from sos.host.disk_sizes import free_bytes
+from tests.support.cluster.nodes import READY_S, Cluster, TestNode
+from tests.support.cluster.objects import (
+    KIB,
+    MIB,
+    check_all,
+    content,
+    delete_ok,
+    make_bucket,
+    put_ok,
+)
+from tests.support.faults import tmpfs
+from tests.support.faults.capabilities import needs
 
 pytestmark = needs("tmpfs")
 POINTS = ("catalog.compact.copied", "install.before_swap", "install.after_swap")

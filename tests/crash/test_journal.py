@@ -12,10 +12,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from sos.errors import JournalDamaged
-from sos.raft.journal import FileJournal, open_journal
-from sos.raft.journal_format import Entry
-from tests.faults.simdisk import SimDisk
+from sos.base.errors import JournalDamaged
+from sos.raft.log.format import Entry
+from sos.raft.log.journal import FileJournal, open_journal
+from tests.support.faults.simdisk import SimDisk
 
 INCARNATION = "00112233445566ff"
 DIRECTORY = "/journal"

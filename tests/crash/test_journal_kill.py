@@ -10,18 +10,18 @@ from pathlib import Path
 
 import pytest
 
-from sos.disk import SystemDisk
-from sos.errors import EXIT_DISK
-from sos.raft.journal import FileJournal, open_journal
-from tests.faults.points import armed
+from sos.base.errors import EXIT_DISK
+from sos.host.disk import SystemDisk
+from sos.raft.log.journal import FileJournal, open_journal
+from tests.support.faults.points import armed
 
 INCARNATION = "00112233445566ff"
 WRITER = """
 import sys
-from sos import failpoints
-from sos.disk import SystemDisk
-from sos.errors import FatalStop
-from sos.raft.journal import open_journal
+from sos.base import failpoints
+from sos.host.disk import SystemDisk
+from sos.base.errors import FatalStop
+from sos.raft.log.journal import open_journal
 journal = open_journal(
     SystemDisk(), sys.argv[1], incarnation="00112233445566ff", segment_bytes=4096
 )

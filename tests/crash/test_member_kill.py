@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sos.errors import EXIT_REMOVED
-from sos.failpoints import NAMES
-from tests.integration.changing import address_of, member_done
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import KIB, check_all, content, make_bucket, put_ok
+from sos.base.errors import EXIT_REMOVED
+from sos.base.failpoints import NAMES
+from tests.support.cluster.membership import address_of, member_done
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import KIB, check_all, content, make_bucket, put_ok
 
 POINTS = ("member.entry.before", "member.entry.after")
 

@@ -11,11 +11,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from sos.errors import EXIT_DISK
-from sos.failpoints import NAMES
-from tests.faults.gates import arm, gate_of, restart
-from tests.integration.cluster import Cluster, is_alive
-from tests.integration.stores import (
+from sos.base.errors import EXIT_DISK
+from sos.base.failpoints import NAMES
+from tests.support.cluster.nodes import Cluster, is_alive
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -33,6 +32,7 @@ from tests.integration.stores import (
     until,
     wait_in_sync,
 )
+from tests.support.faults.gates import arm, gate_of, restart
 
 INLINE, ONE_BLOCK, BLOCKS = 3000, 20 * KIB, 3 * MIB // 2
 ORPHAN_AGE_S = 8.0  # longer than any upload here takes, and short enough to see the sweep

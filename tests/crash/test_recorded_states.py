@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.crash.recording import NotModelled, Operation, _Parser, record
-from tests.crash.trying import PATHS, try_states, without_syncs
+from tests.support.crash.recording import NotModelled, Operation, _Parser, record
+from tests.support.crash.replay import PATHS, try_states, without_syncs
 
 SHARE = float(os.environ.get("SOS_STATES_SHARE", "0.01"))
 SECONDS = float(os.environ.get("SOS_STATES_SECONDS", "40"))
@@ -23,7 +23,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> list[Operation]:
     """Needs strace; the nodes' files lie below the temporary directory."""
     home = tmp_path_factory.mktemp("recorded")
     (home / "nodes").mkdir()
-    return record("tests.crash.recorded", home / "nodes", home / "calls")
+    return record("tests.support.crash.recorded", home / "nodes", home / "calls")
 
 
 @pytest.mark.timeout(SECONDS + 240)

@@ -17,33 +17,39 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from sos.blob.layout import blob_path, prepare_directories
-from sos.catalog import keys
-from sos.catalog.codec import encode_formation
-from sos.catalog.commands import Command, ReportHolders
-from sos.catalog.model import FormationRecord, NodeId
-from sos.catalog.probe import probe
-from sos.catalog.store import CatalogStore
+from sos.base.clock import ManualClock, SystemIds
+from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
+from sos.base.limits import MIB
+from sos.blob.store.layout import blob_path, prepare_directories
+from sos.catalog.integrity.probe import probe
+from sos.catalog.schema import keys
+from sos.catalog.schema.codec import encode_formation
+from sos.catalog.schema.commands import Command, ReportHolders
+from sos.catalog.schema.model import FormationRecord, NodeId
+from sos.catalog.store.catalog_store import CatalogStore
 from sos.cli.recover import _picture, next_steps
 from sos.cli.rejoin import rejoin
-from sos.clock import ManualClock, SystemIds
-from sos.core.recovery import Survey, listed_members, recover
-from sos.core.salvage import Use, journal_of
-from sos.core.snapshots import encode_point
-from sos.disk import SystemDisk
-from sos.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
-from sos.limits import MIB
-from sos.raft import quarantine
+from sos.cluster.bootstrap.identity import (
+    MARK_NAME,
+    PARTS,
+    DataDirectory,
+    lock_directory,
+    read_identity,
+)
+from sos.cluster.recovery import quarantine
+from sos.cluster.recovery.force_recover import Survey, listed_members, recover
+from sos.cluster.recovery.quarantine import Note
+from sos.cluster.recovery.salvage import Use, journal_of
+from sos.cluster.schedulers.snapshot_install import encode_point
+from sos.host.disk import SystemDisk
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.epochs import count_of
-from sos.raft.identity import MARK_NAME, PARTS, DataDirectory, lock_directory, read_identity
-from sos.raft.journal import open_journal
-from sos.raft.quarantine import Note
+from sos.raft.log.journal import open_journal
 from sos.raft.snapshot import SnapshotPoint, check_attached
-from sos.verify.directory import verify_directory
-from sos.verify.findings import Progress
-from tests.unit.catalog_samples import (
+from sos.tools.verify.directory import verify_directory
+from sos.tools.verify.findings import Progress
+from tests.support.samples.catalog import (
     ROOT,
     Log,
     blob_body,
@@ -566,7 +572,7 @@ def test_a_sector_that_cannot_be_read_tells_nothing(
     def read(*_: object) -> bytes:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr("sos.disk.SystemFile.pread", read)
+    monkeypatch.setattr("sos.host.disk.SystemFile.pread", read)
     assert listed_members(SystemDisk(), str(tmp_path), ManualClock()) is None
 
 

@@ -12,8 +12,8 @@ import pytest
 
 from sos.raft import messages as m
 from sos.raft.snapshot import SnapshotPoint
-from tests.faults.simdisk import SimDisk
-from tests.sim.bed import JOURNAL, Bed, Host
+from tests.support.faults.simdisk import SimDisk
+from tests.support.raft_sim.cluster import JOURNAL, Bed, Host
 
 _TERM: Final = 1
 _FIRST: Final = 2  # the index after the formation record

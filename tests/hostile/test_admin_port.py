@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from sos.admin.http import HttpServer, Request, Response
-from sos.core.metrics import CoreMetrics
+from sos.cluster.health.metrics import CoreMetrics
 from sos.link.server import Connection
-from tests.integration.cluster import free_ports
+from tests.support.cluster.nodes import free_ports
 
 
 @asynccontextmanager

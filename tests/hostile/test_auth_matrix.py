@@ -17,11 +17,21 @@ from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials as BotoCredentials
 
-from sos.catalog.commands import CreateAccessKey, CreateAccount
-from sos.catalog.model import AccessKeyId, AccountId
-from sos.s3.target import SELECTORS, Kind, S3Settings
-from tests.compat.raw import V2_SIGNED, Credentials, Mode, RawClient, RawResponse, Signer, sign_v2
-from tests.hostile.routes import (
+from sos.catalog.schema.commands import CreateAccessKey, CreateAccount
+from sos.catalog.schema.model import AccessKeyId, AccountId
+from sos.s3.routing.target import SELECTORS, Kind, S3Settings
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
+from tests.support.s3.raw_client import (
+    V2_SIGNED,
+    Credentials,
+    Mode,
+    RawClient,
+    RawResponse,
+    Signer,
+    sign_v2,
+)
+from tests.support.s3.requests import find_target
+from tests.support.s3.routes import (
     BUCKET,
     CHUNKED,
     FORMS,
@@ -35,8 +45,6 @@ from tests.hostile.routes import (
     presigned_v2,
     signed_v2,
 )
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, Endpoint, serve
-from tests.unit.s3_support import find_target
 
 OTHER_ACCOUNT = AccountId("0b" * 32)
 ABOUT_BUCKETS = (Kind.HEAD_BUCKET, Kind.GET_BUCKET_LOCATION, Kind.GET_BUCKET_VERSIONING)

@@ -18,11 +18,17 @@ from typing import ClassVar
 import pytest
 import uvloop
 
-from sos.clock import SystemClock
-from sos.limits import MIB
-from sos.raft import formation_messages
-from sos.raft.frames import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT, FrameWriter
-from sos.raft.handshake import (
+from sos.base.clock import SystemClock
+from sos.base.limits import MIB
+from sos.cluster.bootstrap import formation_messages
+from sos.raft.messages import decode
+from sos.raft.transport.frames import (
+    CHANNEL_FORMATION,
+    CHANNEL_PING,
+    CHANNEL_RAFT,
+    FrameWriter,
+)
+from sos.raft.transport.handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
@@ -32,9 +38,8 @@ from sos.raft.handshake import (
     RefusalCode,
     SessionKeys,
 )
-from sos.raft.links import TransportSettings
-from sos.raft.messages import decode
-from tests.integration.nodeports import (
+from sos.raft.transport.interface import TransportSettings
+from tests.support.cluster.node_ports import (
     CLUSTER,
     KEY,
     Node,
@@ -464,5 +469,5 @@ def test_no_pickle_is_imported_by_the_transport() -> None:
     for name in ("handshake", "frames", "connection", "dialing", "transport"):
         module = sys.modules[f"sos.raft.{name}"]
         assert "pickle" not in vars(module)
-    assert "pickle" not in vars(sys.modules["sos.listening"])
+    assert "pickle" not in vars(sys.modules["sos.net.listener"])
     assert CHANNEL_PING == 0

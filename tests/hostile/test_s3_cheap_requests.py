@@ -8,17 +8,18 @@ from unittest.mock import create_autospec
 
 import pytest
 
-from sos.clock import ManualClock
-from sos.s3 import cors, form
-from sos.s3.connection import Connection
+from sos.base.clock import ManualClock
+from sos.s3.access.policy_conditions import parse_conditions
+from sos.s3.auth.sigv4 import _parse_signed_headers
+from sos.s3.documents import cors
+from sos.s3.documents.multipart_xml import parse_complete
 from sos.s3.errors import MalformedXML, SignatureDoesNotMatch
-from sos.s3.multipart_xml import parse_complete
-from sos.s3.policy_conditions import parse_conditions
-from sos.s3.sigv4 import _parse_signed_headers
-from sos.s3.turns import Turns
-from sos.s3.wire import TransferDecoder, WireError
-from sos.s3.xml import parse_delete, render_error
-from tests.unit.catalog_samples import with_calls
+from sos.s3.http.connection import Connection
+from sos.s3.http.cooperative import Turns
+from sos.s3.http.parser import TransferDecoder, WireError
+from sos.s3.protocol import form
+from sos.s3.protocol.xml import parse_delete, render_error
+from tests.support.samples.catalog import with_calls
 
 
 def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list[None]:

@@ -13,12 +13,11 @@ from typing import Final
 
 import pytest
 
-from sos.limits import KIB, MIB
-from sos.supervisor import raise_descriptor_limit
-from tests.chaos.rest import usage
-from tests.compat.tls import make_certificate
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.limits import KIB, MIB
+from sos.node.supervisor import raise_descriptor_limit
+from tests.chaos.final_checks import usage
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     ROOT,
     blob_file,
@@ -30,7 +29,8 @@ from tests.integration.stores import (
     request,
     until,
 )
-from tests.load.client import signed_head
+from tests.support.s3.load_client import signed_head
+from tests.support.s3.tls import make_certificate
 
 _GROWN_BYTES_MAX: Final = 24 * MIB
 _SMALL: Final = f"--memory-bytes={192 * MIB}"

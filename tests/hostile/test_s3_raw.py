@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine, Iterator
 
 import pytest
 
-from sos.limits import (
+from sos.base.limits import (
     CLIENT_BYTES_S_MIN,
     CLIENT_SLOW_S_MAX,
     DELETE_KEYS_MAX,
@@ -28,10 +28,10 @@ from sos.limits import (
     STREAMED_BYTES_MAX,
     XML_BYTES_MAX,
 )
-from sos.s3.request_body import BodyIdle, RequestBody
-from sos.s3.wire import WireHead
-from tests.compat.raw import Mode, RawClient, RawResponse, unsigned_chunks
-from tests.integration.s3_single import Endpoint, serve
+from sos.s3.http.parser import WireHead
+from sos.s3.http.request_body import BodyIdle, RequestBody
+from tests.support.s3.endpoint import Endpoint, serve
+from tests.support.s3.raw_client import Mode, RawClient, RawResponse, unsigned_chunks
 
 BUCKET = "hostile"
 VICTIM = f"/{BUCKET}/victim"

@@ -15,13 +15,20 @@ from typing import Any
 
 import pytest
 
-from sos.catalog.answers import Rejection
-from sos.catalog.commands import CopyObject, CreateAccessKey, CreateAccount, PutBucketSetting
-from sos.catalog.model import ANONYMOUS, AccessKeyId, AccountId, BlobId, BucketSetting, InlineBody
+from sos.catalog.schema.commands import CopyObject, CreateAccessKey, CreateAccount, PutBucketSetting
+from sos.catalog.schema.model import (
+    ANONYMOUS,
+    AccessKeyId,
+    AccountId,
+    BlobId,
+    BucketSetting,
+    InlineBody,
+)
+from sos.catalog.schema.results import Rejection
 from sos.service.requests import Found, Target
-from tests.compat.raw import Credentials, RawClient, RawResponse
-from tests.integration.s3_single import ACCESS_KEY, Endpoint, serve
-from tests.unit.catalog_samples import put
+from tests.support.s3.endpoint import ACCESS_KEY, Endpoint, serve
+from tests.support.s3.raw_client import Credentials, RawClient, RawResponse
+from tests.support.samples.catalog import put
 
 OWNER = AccessKeyId(ACCESS_KEY)
 GUEST = Credentials(access_key="GUEST", secret_key="guest")

@@ -21,40 +21,34 @@ from pathlib import Path
 
 import pytest
 
-from sos import failpoints
-from sos.blob import peer_client, replicas
-from sos.blob.bundle import BundleReader, BundleServer, WantedBlob
-from sos.blob.connection import Connection
-from sos.blob.exchange import PeerExchange
-from sos.blob.handshake import PeerAddress, greet
-from sos.blob.lateness import SLOW_S
-from sos.blob.layout import BEGUN, PINS, TEMPORARY
-from sos.blob.peer import receive_ids
-from sos.blob.peer_client import PeerClient
-from sos.blob.peer_errors import (
-    Damaged,
-    NotHere,
-    PeerFull,
-    PeerRefused,
-    PeerUnreachable,
-)
-from sos.blob.replicas import PIECE_BYTES, _pieces
-from sos.blob.turns import Pace, at_once
-from sos.blob.wire import Frame, Hello, RequestHead, Status, encode_hello, encode_request
-from sos.catalog.model import BlobId, NodeId
-from sos.checksum import crc64nvme
-from sos.clock import ManualClock, SystemIds
-from sos.disk import SystemDisk
-from sos.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
-from sos.limits import (
+from sos.base import failpoints
+from sos.base.checksum import crc64nvme
+from sos.base.clock import ManualClock, SystemIds
+from sos.base.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
+from sos.base.limits import (
     BLOCK_BYTES,
     MIB,
     RESYNC_BLOB_BYTES,
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
 )
-from tests.faults.names import NAME, slow_names
-from tests.integration.blob_bed import (
+from sos.blob import quorum_writer
+from sos.blob.quorum_writer import PIECE_BYTES, _pieces
+from sos.blob.rate_limit import Pace, at_once
+from sos.blob.rpc import client as peer_client
+from sos.blob.rpc.batch_fetch import BundleReader, BundleServer, WantedBlob
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.connection import Connection
+from sos.blob.rpc.errors import Damaged, NotHere, PeerFull, PeerRefused, PeerUnreachable
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import PeerAddress, greet
+from sos.blob.rpc.messages import Frame, Hello, RequestHead, Status, encode_hello, encode_request
+from sos.blob.rpc.server import receive_ids
+from sos.blob.slow_peers import SLOW_S
+from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.host.disk import SystemDisk
+from tests.support.cluster.blob_nodes import (
     CLUSTER,
     DeafPeer,
     Node,
@@ -64,6 +58,7 @@ from tests.integration.blob_bed import (
     run,
     until,
 )
+from tests.support.faults.names import NAME, slow_names
 
 
 def flip(path: Path, offset: int) -> None:
@@ -135,7 +130,7 @@ def test_a_long_read_pins_its_blob_at_every_holder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Protocols 4.6: a reader that is slow can still go on from another holder after the blob was forgotten."""
-    monkeypatch.setattr("sos.blob.pinning.PIN_AFTER_S", 0.0)
+    monkeypatch.setattr("sos.blob.rpc.pin_keeper.PIN_AFTER_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         reader, one, two = made
@@ -162,8 +157,8 @@ def test_one_holders_trouble_ends_no_pin(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     """Protocols 4.6: pins are renewed at each holder whatever becomes of them elsewhere, and after an error again."""
-    monkeypatch.setattr("sos.blob.pinning.PIN_AFTER_S", 0.0)
-    monkeypatch.setattr("sos.blob.pinning.RENEW_S", 0.01)
+    monkeypatch.setattr("sos.blob.rpc.pin_keeper.PIN_AFTER_S", 0.0)
+    monkeypatch.setattr("sos.blob.rpc.pin_keeper.RENEW_S", 0.01)
     real = os.open
     refused: list[str] = []
 
@@ -492,7 +487,7 @@ def test_strangers_that_take_every_place_give_way_to_a_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Fault 86: whoever came after them was closed, and they could come again and again."""
-    monkeypatch.setattr("sos.blob.peer.STRANGERS_MAX", 8)
+    monkeypatch.setattr("sos.blob.rpc.server.STRANGERS_MAX", 8)
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -598,7 +593,7 @@ def test_request_out_of_place(tmp_path: Path) -> None:
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes wait for the copies beyond their quorum: a busy machine makes any of them late."""
     for name in ("_REST_S_MIN", "_REST_S_MAX"):
-        monkeypatch.setattr(replicas, name, 20.0)
+        monkeypatch.setattr(quorum_writer, name, 20.0)
 
 
 @pytest.mark.usefixtures("_patient")
@@ -1508,7 +1503,7 @@ def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 34: the leader gave the batch up first, each time, and with it the blobs that a sound member could give."""
-    monkeypatch.setattr("sos.blob.bundle.PEER_DEAD_S", 0.05)
+    monkeypatch.setattr("sos.blob.rpc.batch_fetch.PEER_DEAD_S", 0.05)
 
     async def stand_still(exchange: PeerExchange) -> None:
         await receive_ids(exchange, 1)

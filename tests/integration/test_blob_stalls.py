@@ -15,22 +15,33 @@ from typing import Any, cast
 
 import pytest
 
-from sos.blob import fetch, laggards, peer
-from sos.blob.aligned import held_bytes
-from sos.blob.exchange import PeerExchange
-from sos.blob.files import THREADS
-from sos.blob.format import Buffer
-from sos.blob.lane import Lane, Piece
-from sos.blob.peer_errors import PeerRefused, PeerUnreachable
-from sos.blob.room import UploadRoom
-from sos.blob.sink import StoredBlob
-from sos.blob.upload import Upload
-from sos.catalog.model import BlobId, NodeId
-from sos.clock import ManualClock
-from sos.limits import GIB, MIB
-from sos.service.copied import one_piece
+from sos.base.clock import ManualClock
+from sos.base.limits import GIB, MIB
+from sos.blob import reader as fetch
+from sos.blob import straggler_limits
+from sos.blob.fanout import Upload
+from sos.blob.memory_budget import UploadRoom
+from sos.blob.replica_stream import Lane, Piece
+from sos.blob.rpc import server
+from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.store.buffers import held_bytes
+from sos.blob.store.files import THREADS
+from sos.blob.store.format import Buffer
+from sos.blob.store.writer import StoredBlob
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.service.parts import PartsStream, Segment, SourceStream
-from tests.integration.blob_bed import DeafPeer, Node, blob, body, chunked, node_id, run, until
+from sos.service.server_side_copy import one_piece
+from tests.support.cluster.blob_nodes import (
+    DeafPeer,
+    Node,
+    blob,
+    body,
+    chunked,
+    node_id,
+    run,
+    until,
+)
 
 
 @contextmanager
@@ -142,7 +153,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
 
     async def test() -> None:
         clock, turns = ManualClock(), asyncio.Semaphore(0)
-        watch = laggards.Laggards(clock, room_bytes=16 * MIB)
+        watch = straggler_limits.Laggards(clock, room_bytes=16 * MIB)
         upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
             upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved, clock))
@@ -223,14 +234,14 @@ def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 34: nobody waits for its answers, so nothing else would bound what it gathers."""
-    monkeypatch.setattr(laggards, "_BACKLOG_S", 0.0)
+    monkeypatch.setattr(straggler_limits, "_BACKLOG_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         with _stalled(made[2], monkeypatch):
-            for number in range(3 * laggards.BACKLOG_BLOBS):
+            for number in range(3 * straggler_limits.BACKLOG_BLOBS):
                 await made[0].write(blob(number), body(100_000), made)
         await made[0].writer.close()
-        assert sum(node == made[2].id for _, node in made[0].late) == laggards.BACKLOG_BLOBS
+        assert sum(node == made[2].id for _, node in made[0].late) == straggler_limits.BACKLOG_BLOBS
 
         await made[0].write(blob(99), body(100_000), made)
         await until(made[2].file(blob(99)).exists)
@@ -242,7 +253,7 @@ def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 45: short memory alone refuses none, and the node takes them again by itself."""
-    monkeypatch.setattr(peer, "_BEHIND_S", 0.0)
+    monkeypatch.setattr(server, "_BEHIND_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         sender, node = made
@@ -386,7 +397,7 @@ def test_a_connection_that_asks_for_nothing_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P18: a member that lost its power closes none, and the port takes only so many."""
-    monkeypatch.setattr(peer, "_SILENT_S_MAX", 0.2)
+    monkeypatch.setattr(server, "_SILENT_S_MAX", 0.2)
 
     async def test(made: list[Node]) -> None:
         before = _opened()

@@ -19,7 +19,7 @@ from botocore.loaders import Loader
 from botocore.model import ServiceModel
 from botocore.serialize import create_serializer
 
-from tests.integration.s3_single import serve
+from tests.support.s3.endpoint import serve
 
 DESCRIPTION = Loader().load_service_model("s3", "service-2")
 MODEL = ServiceModel(DESCRIPTION)

@@ -11,13 +11,13 @@ import lmdb
 import pytest
 
 from sos.admin.client import ask
-from sos.catalog import keys
-from sos.catalog.environment import MAP_BYTES
-from sos.config import Address
-from sos.errors import EXIT_DAMAGE
-from tests.integration.changing import join, run_sos
-from tests.integration.cluster import ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_DAMAGE
+from sos.catalog.schema import keys
+from sos.catalog.store.environment import MAP_BYTES
+from sos.config.loader import Address
+from tests.support.cluster.membership import join, run_sos
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     catalog_view,

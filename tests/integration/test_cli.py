@@ -18,12 +18,10 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from sos.base.errors import EXIT_FULL
 from sos.cli import demo as demo_command
-from sos.errors import EXIT_FULL
-from sos.supervisor import NodePhase, Supervision
-from tests.faults import tmpfs
-from tests.faults.capabilities import needs
-from tests.integration.cluster import (
+from sos.node.supervisor import NodePhase, Supervision
+from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
     ROOT_SECRET_KEY,
@@ -33,7 +31,9 @@ from tests.integration.cluster import (
     free_demo_ports,
     is_alive,
 )
-from tests.integration.stores import until
+from tests.support.cluster.objects import until
+from tests.support.faults import tmpfs
+from tests.support.faults.capabilities import needs
 
 
 @pytest.fixture(scope="module")
@@ -180,7 +180,9 @@ def test_demo_prints_what_works_and_cleans_up() -> None:
             in subprocess.run(status.split(), cwd=REPOSITORY, capture_output=True, text=True).stdout
         )
 
-        core = next(pid for pid in child_pids(demo.process.pid) if "sos.core" in command_line(pid))
+        core = next(
+            pid for pid in child_pids(demo.process.pid) if "sos.node.core_main" in command_line(pid)
+        )
         os.kill(core, signal.SIGKILL)
         demo.read_until("starting it again")
         children = child_pids(demo.process.pid)

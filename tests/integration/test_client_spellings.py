@@ -2,13 +2,13 @@
 
 import pytest
 
-from sos.catalog.commands import CreateAccessKey
-from sos.s3.target import S3Settings
-from tests.compat.raw import VERSIONING_ENABLED, Credentials, RawClient, crc32_base64
-from tests.integration.s3_single import serve
+from sos.catalog.schema.commands import CreateAccessKey
+from sos.s3.routing.target import S3Settings
 from tests.integration.test_access_races import add_guest
-from tests.integration.test_guests import Bucket
+from tests.integration.test_cross_account import Bucket
 from tests.integration.test_unknown_operations import pairs, presigned
+from tests.support.s3.endpoint import serve
+from tests.support.s3.raw_client import VERSIONING_ENABLED, Credentials, RawClient, crc32_base64
 
 BYPASS = {"x-amz-bypass-governance-retention": "true"}
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_USAGE
-from tests.compat.raw import VERSIONING_ENABLED, Credentials, RawClient, RawResponse
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from sos.base.errors import EXIT_USAGE
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.s3.raw_client import VERSIONING_ENABLED, Credentials, RawClient, RawResponse
 
 HOUR_S = 3600.0
 BUCKET = "clocks"

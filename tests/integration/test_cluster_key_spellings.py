@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from sos.blob.peer_errors import PeerRefused
-from sos.cluster_key import KeyRing
-from tests.integration import blob_bed
-from tests.integration.nodeports import close_all, connected, make_node, until
+from sos.blob.rpc.errors import PeerRefused
+from sos.config.cluster_key import KeyRing
+from tests.support.cluster import blob_nodes
+from tests.support.cluster.node_ports import close_all, connected, make_node, until
 
 PLAIN = b"0123456789abcdef0123"
 MARKED = b"\xef\xbb\xbf" + PLAIN
@@ -27,7 +27,7 @@ PAIRS = [
 def build(make, key, is_released):
     with pytest.MonkeyPatch.context() as patch:
         if is_released:
-            patch.setattr("sos.cluster_key._spellings", lambda key: (key,))
+            patch.setattr("sos.config.cluster_key._spellings", lambda key: (key,))
         return make(key)
 
 
@@ -57,13 +57,13 @@ def test_node_port_connects_when_only_one_side_dials(caller, callee):
 @pytest.mark.parametrize(("caller", "callee"), PAIRS)
 def test_blob_port_connects_by_the_second_attempt(caller, callee, tmp_path):
     async def scenario():
-        one = build(lambda key: blob_bed.Node(1, tmp_path / "1", key=key), *caller)
-        two = build(lambda key: blob_bed.Node(2, tmp_path / "2", key=key), *callee)
+        one = build(lambda key: blob_nodes.Node(1, tmp_path / "1", key=key), *caller)
+        two = build(lambda key: blob_nodes.Node(2, tmp_path / "2", key=key), *callee)
         await one.start()
         await two.start()
 
         async def put():
-            async with one.peers.put(two.address, blob_bed.blob(1)) as stream:
+            async with one.peers.put(two.address, blob_nodes.blob(1)) as stream:
                 await stream.write(b"hello")
                 await stream.commit()
 
@@ -73,7 +73,7 @@ def test_blob_port_connects_by_the_second_attempt(caller, callee, tmp_path):
             assert caller[0] != callee[0]
             await asyncio.sleep(0.05)  # the callee sees the closed connection
             await put()
-        assert two.stored() == [blob_bed.blob(1).hex()]
+        assert two.stored() == [blob_nodes.blob(1).hex()]
         await one.close()
         await two.close()
 

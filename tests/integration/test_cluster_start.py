@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_DISK
-from tests.integration.cluster import (
+from sos.base.errors import EXIT_DISK
+from tests.support.cluster.nodes import (
     ROOT_SECRET_KEY,
     Cluster,
     TestNode,
@@ -285,9 +285,9 @@ def test_the_process_table_tells_the_processes_of_a_node_apart(cluster: Cluster)
 
 
 def test_a_child_module_run_by_hand_says_so() -> None:
-    """`python -m sos.core` without a supervisor: one line."""
+    """`python -m sos.node.core_main` without a supervisor: one line."""
     done = subprocess.run(
-        [sys.executable, "-m", "sos.core"], capture_output=True, text=True, check=False
+        [sys.executable, "-m", "sos.node.core_main"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 2
     assert done.stderr == "this module is started by `sos serve`\n"

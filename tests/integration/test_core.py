@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.commands import CreateBucket
-from sos.catalog.model import Stored, WriteCondition
-from sos.errors import OutcomeUnknown, Unavailable
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.model import Stored, WriteCondition
+from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink
 from sos.link.path import LinkAddress
-from tests.integration.cores import ROOT, CoreNode, Cores, put_command
+from tests.support.cluster.cores import ROOT, CoreNode, Cores, put_command
 
 Test = Callable[[Cores, list[CoreLink]], Awaitable[None]]
 
@@ -183,7 +183,7 @@ def test_a_gateway_of_another_supervisor_is_not_served(tmp_path: Path) -> None:
     """Two supervisors over one directory: the second one's gateways reach no core."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
-        from sos.clock import SystemClock, SystemIds
+        from sos.base.clock import SystemClock, SystemIds
 
         stranger = CoreLink(
             address=LinkAddress(str(cores.nodes[0].data)),

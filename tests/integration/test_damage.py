@@ -12,15 +12,11 @@ from threading import Barrier
 import lmdb
 import pytest
 
-from sos.blob.format import FOOTER_BYTES
-from sos.catalog import keys
-from tests.compat.raw import Credentials, RawClient
-from tests.faults.capabilities import needs
-from tests.faults.rot import rot_body
-from tests.faults.strace import injected
-from tests.integration.changing import run_sos
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from sos.blob.store.format import FOOTER_BYTES
+from sos.catalog.schema import keys
+from tests.support.cluster.membership import run_sos
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -40,6 +36,10 @@ from tests.integration.stores import (
     until,
     wait_in_sync,
 )
+from tests.support.faults.capabilities import needs
+from tests.support.faults.corruption import rot_body
+from tests.support.faults.strace import injected
+from tests.support.s3.raw_client import Credentials, RawClient
 
 SIZE = 3 * MIB + 5 * KIB  # four blocks, the last one short
 

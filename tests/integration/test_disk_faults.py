@@ -14,12 +14,10 @@ from pathlib import Path
 import pytest
 
 from sos.admin.client import ask
-from sos.errors import EXIT_DISK
-from sos.settings import Address
-from tests.faults.capabilities import needs
-from tests.faults.strace import injected
-from tests.integration.cluster import ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_DISK
+from sos.config.model import Address
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     KIB,
     MIB,
     check_all,
@@ -32,6 +30,8 @@ from tests.integration.stores import (
     until,
     wait_in_sync,
 )
+from tests.support.faults.capabilities import needs
+from tests.support.faults.strace import injected
 
 pytestmark = needs("strace")
 SMALL, LARGE = content("small", 2 * KIB), content("large", 1 * MIB)
@@ -223,7 +223,7 @@ def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) 
 def test_a_leader_with_a_slow_disk_leads_no_longer(cluster: Cluster) -> None:
     """Scenario 35: 200 ms a sync; within seconds another one leads, and writes go on.
 
-    Mostly it hands over (``sim/test_sick_disks.py`` demands that); on a busy machine two syncs in a row outlast an election timeout first.
+    Mostly it hands over (``sim/test_slow_and_full_disks.py`` demands that); on a busy machine two syncs in a row outlast an election timeout first.
     """
     leader = cluster.leader()
     other = _followers(cluster)[0]

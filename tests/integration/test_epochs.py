@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_REMOVED, EXIT_USAGE
-from tests.integration.changing import address_of, member_done, run_sos
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import content, get, make_bucket, put_ok
+from sos.base.errors import EXIT_REMOVED, EXIT_USAGE
+from tests.support.cluster.membership import address_of, member_done, run_sos
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import content, get, make_bucket, put_ok
 
 
 def _flip(path: Path) -> None:

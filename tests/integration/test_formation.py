@@ -10,21 +10,21 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog import codec
-from sos.catalog.model import FormationRecord
-from sos.clock import Clock, ManualClock, SystemClock, SystemIds
-from sos.config import Seed, parse_address
-from sos.disk import SystemDisk
-from sos.errors import FatalStop, StartRefused
-from sos.raft import formation
-from sos.raft.boots import PeerBoots
-from sos.raft.formation import form
-from sos.raft.formation_messages import Prepare, Report, decode
-from sos.raft.founding import Founder
-from sos.raft.handshake import LocalIdentity
-from sos.raft.identity import DataDirectory, Empty, Formed, Prepared
-from sos.raft.transport import NodeTransport
-from tests.integration.nodeports import KEY, Recorder, address_of, listening_socket, until
+from sos.base.clock import Clock, ManualClock, SystemClock, SystemIds
+from sos.base.errors import FatalStop, StartRefused
+from sos.catalog.schema import codec
+from sos.catalog.schema.model import FormationRecord
+from sos.cluster.bootstrap import formation
+from sos.cluster.bootstrap.formation import form
+from sos.cluster.bootstrap.formation_messages import Prepare, Report, decode
+from sos.cluster.bootstrap.formation_record import Founder
+from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, Prepared
+from sos.config.loader import Seed, parse_address
+from sos.host.disk import SystemDisk
+from sos.raft.transport.boot_numbers import PeerBoots
+from sos.raft.transport.handshake import LocalIdentity
+from sos.raft.transport.node_transport import NodeTransport
+from tests.support.cluster.node_ports import KEY, Recorder, address_of, listening_socket, until
 
 NAMES = ("n1", "n2", "n3")
 

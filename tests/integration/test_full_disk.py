@@ -12,13 +12,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from sos.base.errors import EXIT_DISK
 from sos.cli.doctor import doctor
-from sos.errors import EXIT_DISK
-from tests.faults import gates, tmpfs
-from tests.faults.capabilities import needs
-from tests.integration.changing import address_of, start_member
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from tests.support.cluster.membership import address_of, start_member
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -36,6 +34,8 @@ from tests.integration.stores import (
     until,
     wait_in_sync,
 )
+from tests.support.faults import gates, tmpfs
+from tests.support.faults.capabilities import needs
 
 pytestmark = needs("tmpfs")
 _DISK_BYTES = 96 * MIB

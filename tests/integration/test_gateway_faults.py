@@ -13,13 +13,11 @@ from typing import Final
 
 import pytest
 
-from sos.catalog.environment import used_bytes
-from sos.catalog.reader import CatalogReader
+from sos.catalog.store.environment import used_bytes
+from sos.catalog.store.reader import CatalogReader
 from sos.link.protocol import Kind
-from tests.faults.gates import arm, gate_of, restart
-from tests.faults.link_relay import LinkRelay
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -32,6 +30,8 @@ from tests.integration.stores import (
     request,
     until,
 )
+from tests.support.faults.gates import arm, gate_of, restart
+from tests.support.faults.link_relay import LinkRelay
 
 _POINT: Final = "read.in_view"
 _INLINE: Final = content("inline", 16 * KIB)

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.changing import address_of, join, member, member_done
-from tests.integration.cluster import CLUSTER_KEY, Cluster, TestNode, free_ports
-from tests.integration.stores import KIB, catalog_view, check_all, content, make_bucket, put_ok
+from tests.support.cluster.membership import address_of, join, member, member_done
+from tests.support.cluster.nodes import CLUSTER_KEY, Cluster, TestNode, free_ports
+from tests.support.cluster.objects import KIB, catalog_view, check_all, content, make_bucket, put_ok
 
 
 def test_a_cluster_of_one_grows_at_another_address(tmp_path: Path) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sos.limits import MIB
-from tests.integration.cluster import Cluster
-from tests.integration.stores import content, get_settled, make_bucket, put_ok
+from sos.base.limits import MIB
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import content, get_settled, make_bucket, put_ok
 
 # What the builds of conda-forge lack: they are compiled against the headers of an old Linux.
 _SITE = """\

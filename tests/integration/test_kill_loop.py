@@ -12,14 +12,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from sos.catalog.answers import Done
-from sos.catalog.commands import CreateBucket
-from sos.catalog.model import Stored
-from sos.catalog.reader import CatalogReader, ViewBehind
-from sos.catalog.views import View
-from sos.errors import OutcomeUnknown, Unavailable
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.model import Stored
+from sos.catalog.schema.results import Done
+from sos.catalog.store.reader import CatalogReader, ViewBehind
+from sos.catalog.store.views import View
 from sos.link import CoreLink
-from tests.integration.cores import ROOT, CoreNode, Cores, put_command
+from tests.support.cluster.cores import ROOT, CoreNode, Cores, put_command
 
 SECONDS: Final = float(os.environ.get("SOS_TEST_KILL_SECONDS", "20"))
 WRITERS: Final = 12

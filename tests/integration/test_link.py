@@ -13,12 +13,12 @@ from typing import Any, cast
 import pytest
 import uvloop
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.codec import encode_result
-from sos.catalog.commands import CreateBucket
-from sos.catalog.model import AccessKeyId, BlobId
-from sos.clock import SystemClock, SystemIds
-from sos.errors import OutcomeUnknown, Unavailable
+from sos.base.clock import SystemClock, SystemIds
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.catalog.schema.codec import encode_result
+from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.model import AccessKeyId, BlobId
+from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink, NodeState
 from sos.link.path import LinkAddress
 from sos.link.protocol import Answer, FrameBuffer, Kind, encode_frame, encode_state

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from sos.admin.client import ask
-from sos.clock import SystemClock, SystemIds
-from sos.config import Address
-from sos.core.recovery import listed_members
-from sos.core.returning import rejoin_empty
-from sos.disk import SystemDisk
-from tests.integration.changing import (
+from sos.base.clock import SystemClock, SystemIds
+from sos.cluster.recovery.force_recover import listed_members
+from sos.cluster.recovery.rebuild import rejoin_empty
+from sos.config.loader import Address
+from sos.host.disk import SystemDisk
+from tests.support.cluster.membership import (
     Load,
     address_of,
     join,
@@ -26,8 +26,8 @@ from tests.integration.changing import (
     start_member,
     wait_removed,
 )
-from tests.integration.cluster import ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     MIB,
     blob_file,
     blob_of,

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from sos.cli.doctor import diagnose
-from tests.integration.cluster import REPOSITORY, Cluster, TestNode
-from tests.integration.stores import get, make_bucket, put_ok
+from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
+from tests.support.cluster.objects import get, make_bucket, put_ok
 
 DEPLOY = REPOSITORY / "docs" / "deploy"
 _NAME = re.compile(r"\bsos_[a-z0-9_]*[a-z0-9]\b(?!_\*)")

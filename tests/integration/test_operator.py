@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.integration.cluster import REPOSITORY, Cluster, free_demo_ports, is_alive
+from tests.support.cluster.nodes import REPOSITORY, Cluster, free_demo_ports, is_alive
 
 
 def _demo(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from sos.config import load
-from sos.limits import GIB, INLINE_BYTES_MAX, MIB
-from tests.compat.raw import RawClient
-from tests.integration.cluster import REPOSITORY, Cluster
-from tests.integration.stores import BUCKET, ROOT, check_all, content, make_bucket, put_ok
+from sos.base.limits import GIB, INLINE_BYTES_MAX, MIB
+from sos.config.loader import load
+from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.objects import BUCKET, ROOT, check_all, content, make_bucket, put_ok
+from tests.support.s3.raw_client import RawClient
 
 DEPLOY = REPOSITORY / "docs" / "deploy"
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.model import BlobId
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from sos.catalog.schema.model import BlobId
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     KIB,
     blob_file,
     blob_of,

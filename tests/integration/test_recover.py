@@ -7,10 +7,10 @@ import re
 import shutil
 from pathlib import Path
 
-from sos.errors import EXIT_REMOVED, EXIT_USAGE
-from tests.integration.changing import address_of, member_arguments, run_sos
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_REMOVED, EXIT_USAGE
+from tests.support.cluster.membership import address_of, member_arguments, run_sos
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     content,

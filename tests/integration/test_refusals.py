@@ -17,13 +17,10 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_DISK, EXIT_SHORT, EXIT_USAGE
-from sos.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
-from tests.compat.raw import Credentials, RawClient
-from tests.compat.tls import make_certificate
-from tests.faults.capabilities import needs
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_DISK, EXIT_SHORT, EXIT_USAGE
+from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -42,7 +39,10 @@ from tests.integration.stores import (
     until,
     wait_in_sync,
 )
-from tests.load.client import UNSIGNED, signed_head
+from tests.support.faults.capabilities import needs
+from tests.support.s3.load_client import UNSIGNED, signed_head
+from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.tls import make_certificate
 
 SMALL, LARGE = content("small", 2 * KIB), content("large", 2 * MIB)
 SLACK_S = 5.0  # eight test runs may share two cores

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.cluster import REPOSITORY
-from tests.integration.released_interface import observe, pinned, with_implied
+from tests.support.cluster.nodes import REPOSITORY
+from tests.support.release.interface import observe, pinned, with_implied
 
 
 @pytest.mark.timeout(600)

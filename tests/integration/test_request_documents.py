@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from sos.s3.target import S3Settings
-from tests.integration.s3_single import serve
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.endpoint import serve
 
 RULE = "<Rule><Status>Enabled</Status>{}<Expiration><Days>7</Days></Expiration></Rule>"
 

@@ -7,10 +7,10 @@ from urllib.parse import quote
 import boto3
 import pytest
 
-from sos.s3.target import S3Settings
-from sos.telemetry import log
-from tests.compat.raw import Credentials, RawClient
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
+from sos.base.telemetry import log
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
+from tests.support.s3.raw_client import Credentials, RawClient
 
 
 @pytest.fixture(scope="module")

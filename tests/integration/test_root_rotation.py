@@ -5,14 +5,14 @@ import shutil
 
 from click.testing import CliRunner
 
-from sos import root_keys
 from sos.admin.client import ask
 from sos.cli.commands import sos
-from sos.config import Address
-from sos.root_keys import RootPair
-from tests.integration.cluster import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from sos.config import root_keys_file
+from sos.config.loader import Address
+from sos.config.root_keys_file import RootPair
 from tests.integration.test_cli import _sos as run_process
 from tests.integration.test_limited_keys import client, denied
+from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 
 FIRST = RootPair(ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
 
@@ -41,7 +41,7 @@ def give(node, pair):
 
 def wait_for_file(cluster, nodes, pair):
     def all_have_it():
-        return all(root_keys.read_file(str(node.data)) == pair for node in nodes)
+        return all(root_keys_file.read_file(str(node.data)) == pair for node in nodes)
 
     cluster.wait(all_have_it, "root-keys to be rewritten")
 
@@ -62,7 +62,7 @@ def test_single_node_recovers_from_a_revoked_root(tmp_path):
 
         pair = rotate(node, f"--data {node.data}")
 
-        assert root_keys.read_file(str(node.data)) == pair
+        assert root_keys_file.read_file(str(node.data)) == pair
         assert post(node, "/keys", pair).status == 200
         assert post(node, "/keys", FIRST).status == 403
         buckets = client(cluster, 0, pair.access_key, pair.secret_key).list_buckets()["Buckets"]

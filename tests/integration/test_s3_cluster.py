@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.limits import MIB
-from tests.compat.raw import Credentials, RawClient, RawResponse
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from sos.base.limits import MIB
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.s3.raw_client import Credentials, RawClient, RawResponse
 
 BUCKET = "cluster"
 LARGE = hashlib.sha256(b"cluster").digest() * (5 * MIB // 32)

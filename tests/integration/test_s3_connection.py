@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.limits import DRAIN_BYTES_MAX
-from tests.compat.raw import Mode, RawClient
-from tests.integration.s3_single import Endpoint, serve
+from sos.base.limits import DRAIN_BYTES_MAX
+from tests.support.s3.endpoint import Endpoint, serve
+from tests.support.s3.raw_client import Mode, RawClient
 
 BUCKET = "connections"
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.compat.raw import Mode, RawClient
-from tests.integration.s3_single import Endpoint, serve
+from tests.support.s3.endpoint import Endpoint, serve
+from tests.support.s3.raw_client import Mode, RawClient
 
 ROUNDS = 300
 BUCKET = "garbage"

@@ -9,9 +9,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from sos.s3.target import S3Settings
-from tests.integration.cluster import Cluster
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
+from sos.s3.routing.target import S3Settings
+from tests.support.cluster.nodes import Cluster
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 
 LIVE = ["/_sos/healthz", "/minio/health/live"]
 READY = ["/_sos/readyz", "/minio/health/ready", "/minio/health/cluster"]

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from sos.s3.target import S3Settings
-from tests.compat.raw import Credentials, RawClient, RawResponse, Signer
-from tests.compat.tls import make_certificate
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
+from sos.s3.routing.target import S3Settings
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
+from tests.support.s3.raw_client import Credentials, RawClient, RawResponse, Signer
+from tests.support.s3.tls import make_certificate
 
 
 def test_virtual_host_style(tmp_path: Path) -> None:

@@ -14,16 +14,10 @@ import pytest
 
 from sos.admin.client import ask
 from sos.cli.doctor import Finding, Severity, diagnose
-from sos.settings import Address
-from tests.integration.changing import replace, run_sos
-from tests.integration.cluster import (
-    REPOSITORY,
-    ROOT_SECRET_KEY,
-    Cluster,
-    TestNode,
-    is_alive,
-)
-from tests.integration.stores import (
+from sos.config.model import Address
+from tests.support.cluster.membership import replace, run_sos
+from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,

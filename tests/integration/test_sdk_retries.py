@@ -10,9 +10,9 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.faults.dropping_proxy import DroppingProxy
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.integration.test_root_rotation import run
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.faults.dropping_proxy import DroppingProxy
 
 SMALL, LARGE = b"me", bytes(300_000)
 

@@ -10,14 +10,20 @@ from pathlib import Path
 
 import pytest
 
-from sos.errors import EXIT_DISK
-from tests.compat.raw import Credentials, Mode, RawClient
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
-from tests.integration.stores import MIB, content, get_settled
+from sos.base.errors import EXIT_DISK
+from tests.support.cluster.nodes import (
+    ROOT_ACCESS_KEY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    TestNode,
+    is_alive,
+)
+from tests.support.cluster.objects import MIB, content, get_settled
+from tests.support.s3.raw_client import Credentials, Mode, RawClient
 
 pytestmark = pytest.mark.new_interpreters
 
-BUCKET = "return"  # of tests.integration.stores
+BUCKET = "return"  # of tests.support.cluster.objects
 LARGE = content("large", 32 * MIB)
 BODY = content("body", 4 * MIB)
 DRAIN_S = 10.0

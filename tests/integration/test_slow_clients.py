@@ -6,11 +6,11 @@ import time
 
 import pytest
 
-from sos.limits import KIB, MIB
-from sos.s3.target import S3Settings
-from sos.tls import tls_context
-from tests.compat.tls import make_certificate
-from tests.integration.s3_single import serve
+from sos.base.limits import KIB, MIB
+from sos.net.tls import tls_context
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.endpoint import serve
+from tests.support.s3.tls import make_certificate
 
 SIZE = 12 * MIB  # more than the kernel's buffers hold
 IDLE_S = 0.5
@@ -33,11 +33,11 @@ def site(request, tmp_path_factory):
 
 @pytest.fixture
 def client(site, monkeypatch):
-    monkeypatch.setattr("sos.s3.delivery.BODY_IDLE_S_MAX", IDLE_S)
-    monkeypatch.setattr("sos.s3.delivery._STEPS_MAX", 3)
-    monkeypatch.setattr("sos.s3.request_body.BODY_IDLE_S_MAX", 2 * IDLE_S)
-    monkeypatch.setattr("sos.s3.request_body.CLIENT_SLOW_S_MAX", IDLE_S)
-    monkeypatch.setattr("sos.s3.request_body._GATHER_S_MAX", IDLE_S / 4)
+    monkeypatch.setattr("sos.s3.http.delivery.BODY_IDLE_S_MAX", IDLE_S)
+    monkeypatch.setattr("sos.s3.http.delivery._STEPS_MAX", 3)
+    monkeypatch.setattr("sos.s3.http.request_body.BODY_IDLE_S_MAX", 2 * IDLE_S)
+    monkeypatch.setattr("sos.s3.http.request_body.CLIENT_SLOW_S_MAX", IDLE_S)
+    monkeypatch.setattr("sos.s3.http.request_body._GATHER_S_MAX", IDLE_S / 4)
     endpoint, trust = site
     with endpoint.client() as client:
         client.tls = trust

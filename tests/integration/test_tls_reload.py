@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from sos.clock import ManualClock, SystemClock
-from sos.tls import Certificate, CertificateWarnings
-from tests.compat.raw import Credentials, RawClient
-from tests.compat.tls import make_certificate
-from tests.integration.cluster import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.integration.stores import until
+from sos.base.clock import ManualClock, SystemClock
+from sos.net.tls import Certificate, CertificateWarnings
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.objects import until
+from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.tls import make_certificate
 
 
 def certificate_of(port: int) -> bytes:

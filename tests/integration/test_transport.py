@@ -15,17 +15,15 @@ from typing import Any
 import pytest
 import uvloop
 
-from sos.clock import ManualClock
-from sos.errors import FatalStop
-from sos.raft import dialing
-from sos.raft.boots import PeerBoots
+from sos.base.clock import ManualClock
+from sos.base.errors import FatalStop
 from sos.raft.epochs import next_epoch
-from sos.raft.handshake import Refusal, RefusalCode
-from sos.raft.links import TransportSettings
 from sos.raft.messages import MessageRefused
-from tests.faults.names import NAME, slow_names
-from tests.faults.simdisk import SimDisk
-from tests.integration.nodeports import (
+from sos.raft.transport import dialer as dialing
+from sos.raft.transport.boot_numbers import PeerBoots
+from sos.raft.transport.handshake import Refusal, RefusalCode
+from sos.raft.transport.interface import TransportSettings
+from tests.support.cluster.node_ports import (
     CLUSTER,
     KEY,
     Node,
@@ -38,6 +36,8 @@ from tests.integration.nodeports import (
     start_all,
     until,
 )
+from tests.support.faults.names import NAME, slow_names
+from tests.support.faults.simdisk import SimDisk
 
 Run = Callable[[Coroutine[None, None, None]], None]
 

@@ -5,8 +5,8 @@ import urllib.request
 
 import pytest
 
-from sos.s3.target import S3Settings
-from tests.integration.s3_single import serve
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.endpoint import serve
 
 _NUMBERS = itertools.count()
 

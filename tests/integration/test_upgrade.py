@@ -18,14 +18,13 @@ from pathlib import Path
 import pytest
 
 from sos import __version__
+from sos.base.errors import EXIT_USAGE
+from sos.base.features import LEVEL
 from sos.cli.doctor import diagnose
-from sos.errors import EXIT_USAGE
-from sos.levels import LEVEL
-from sos.verify.directory import NotVerifiable, verify_directory
-from tests.integration.changing import RETRY_PAUSES_S, member_done
-from tests.integration.cluster import REPOSITORY, Cluster, TestNode
-from tests.integration.releases import checkout
-from tests.integration.stores import (
+from sos.tools.verify.directory import NotVerifiable, verify_directory
+from tests.support.cluster.membership import RETRY_PAUSES_S, member_done
+from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     catalog_view,
@@ -38,6 +37,7 @@ from tests.integration.stores import (
     put_ok,
     request,
 )
+from tests.support.cluster.releases import checkout
 
 PREVIOUS = Path(__file__).parents[1] / "upgrade" / "previous"
 PREVIOUS_VERSION = "0.1.0"
@@ -199,8 +199,12 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(
         REPOSITORY / "sos", tree / "sos", ignore=shutil.ignore_patterns("__pycache__", "*.pyc")
     )
-    _patch(tree / "sos" / "levels.py", "\nLEVEL: Final = SEVENTH", f"\nLEVEL: Final = {NEXT}")
-    commands = tree / "sos" / "catalog" / "command_codec.py"
+    _patch(
+        tree / "sos" / "base" / "features.py",
+        "\nLEVEL: Final = SEVENTH",
+        f"\nLEVEL: Final = {NEXT}",
+    )
+    commands = tree / "sos" / "catalog" / "schema" / "command_codec.py"
     _patch(commands, "return (5, 1, *plain)", "return (5, 9, *plain)")
     _patch(
         commands,

@@ -4,6 +4,7 @@ The test sees only what users and other nodes see, so it does not depend on the 
 """
 
 import json
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,17 +13,9 @@ from contextlib import closing, contextmanager
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.integration.cluster import REPOSITORY, Cluster
-from tests.integration.release_features import (
-    BLOB,
-    INLINE,
-    Clients,
-    Dataset,
-    admin,
-    content,
-    run_sos,
-)
-from tests.integration.releases import RELEASE_0_2_0, checkout
+from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.releases import RELEASE_0_2_0, checkout
+from tests.support.release.features import BLOB, INLINE, Clients, Dataset, admin, content, run_sos
 
 LOAD_BUCKET = "load"
 

@@ -1,10 +1,10 @@
 """The features of level 7 during and after a rolling upgrade from 0.2.0."""
 
-from tests.faults.dropping_proxy import DroppingProxy
-from tests.integration.cluster import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.integration.releases import RELEASE_0_2_0, checkout
 from tests.integration.test_root_rotation import rotate, run
 from tests.integration.test_sdk_retries import connect, error_of, retried
+from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.releases import RELEASE_0_2_0, checkout
+from tests.support.faults.dropping_proxy import DroppingProxy
 
 BUCKET = "upgrade"
 

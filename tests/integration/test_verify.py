@@ -17,17 +17,14 @@ from typing import Any
 import lmdb
 import pytest
 
-from sos.blob.layout import blob_path
-from sos.catalog import keys
-from sos.catalog.model import BlobId
-from sos.verify.directory import NotVerifiable, verify_directory
-from sos.verify.findings import FINDINGS_MAX, Progress
-from tests.faults.capabilities import needs
-from tests.faults.pages import free_number
-from tests.faults.volumes import Volume
-from tests.integration.changing import run_sos
-from tests.integration.cluster import Cluster
-from tests.integration.stores import (
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema import keys
+from sos.catalog.schema.model import BlobId
+from sos.tools.verify.directory import NotVerifiable, verify_directory
+from sos.tools.verify.findings import FINDINGS_MAX, Progress
+from tests.support.cluster.membership import run_sos
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     MIB,
@@ -38,6 +35,9 @@ from tests.integration.stores import (
     make_bucket,
     put_ok,
 )
+from tests.support.faults.capabilities import needs
+from tests.support.faults.pages import free_number
+from tests.support.faults.volumes import Volume
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

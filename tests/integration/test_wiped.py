@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from sos.errors import EXIT_REMOVED, EXIT_USAGE
-from tests.integration.cluster import Cluster, TestNode
-from tests.integration.stores import (
+from sos.base.errors import EXIT_REMOVED, EXIT_USAGE
+from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.objects import (
     BUCKET,
     KIB,
     check_all,

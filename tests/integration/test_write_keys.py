@@ -9,8 +9,8 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from sos.catalog.commands import CreateAccessKey
-from tests.integration.s3_single import ACCESS_KEY, SECRET_KEY, serve
+from sos.catalog.schema.commands import CreateAccessKey
+from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 
 EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
 OBJECT = {"Bucket": "app", "Key": "in/a"}

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.edits import Edit, MutantError, delete, insert_after
-from tests.mutants.running import patch_for
-from tests.mutants.switchboard import MUTANTS
+from tests.support.mutants.definitions import MUTANTS
+from tests.support.mutants.edits import Edit, MutantError, delete, insert_after
+from tests.support.mutants.running import patch_for
 
 _STORE = '''
 LIMIT = 3

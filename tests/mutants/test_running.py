@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.edits import MutantError
-from tests.mutants.running import ROOT, read_report, resolve_tests, split_ports
-from tests.mutants.switchboard import MUTANTS
+from tests.support.mutants.definitions import MUTANTS
+from tests.support.mutants.edits import MutantError
+from tests.support.mutants.running import ROOT, read_report, resolve_tests, split_ports
 
 _TESTS = '''
 import pytest
-from tests.unreached import Unreached
+from tests.support.unreached import Unreached
 
 def test_node_ended():
     """P1: the test ends before it checks the promise."""

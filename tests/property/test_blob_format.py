@@ -10,12 +10,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from sos.blob.files import BlobFiles, prepare_directories
-from sos.blob.format import BlockChecksums, encode_tail
-from sos.catalog.model import BlobId
-from sos.checksum import crc64nvme
-from sos.errors import Corruption
-from sos.limits import BLOCK_BYTES
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption
+from sos.base.limits import BLOCK_BYTES
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.format import BlockChecksums, encode_tail
+from sos.catalog.schema.model import BlobId
 
 BLOB = BlobId(bytes(range(16)))
 SIZES = st.one_of(

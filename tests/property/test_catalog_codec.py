@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.codec import (
+from sos.base.packing import PackingError, pack
+from sos.catalog.schema.codec import (
     decode_command,
     decode_entry,
     decode_formation,
@@ -20,10 +21,15 @@ from sos.catalog.codec import (
     encode_members,
     encode_result,
 )
-from sos.catalog.commands import Operation, PutObject
-from sos.catalog.model import Checksum, ChecksumAlgorithm, RequestId, StoredHeaders, WriteCondition
-from sos.packing import PackingError, pack
-from tests.unit.catalog_samples import (
+from sos.catalog.schema.commands import Operation, PutObject
+from sos.catalog.schema.model import (
+    Checksum,
+    ChecksumAlgorithm,
+    RequestId,
+    StoredHeaders,
+    WriteCondition,
+)
+from tests.support.samples.catalog import (
     COMMANDS,
     NODES,
     RESULTS,

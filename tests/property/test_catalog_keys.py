@@ -10,9 +10,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.answers import KeyPage, ListedObject
-from sos.catalog.environment import Cursor
-from sos.catalog.keys import (
+from sos.catalog.schema.keys import (
     BLOB,
     OBJECT,
     PIECE,
@@ -22,9 +20,11 @@ from sos.catalog.keys import (
     root_node,
     successor,
 )
-from sos.catalog.pages import list_keys, rows_from
-from sos.catalog.records import encode_object, seal
-from tests.unit.catalog_samples import object_record
+from sos.catalog.schema.records import encode_object, seal
+from sos.catalog.schema.results import KeyPage, ListedObject
+from sos.catalog.store.environment import Cursor
+from sos.catalog.store.list_objects import list_keys, rows_from
+from tests.support.samples.catalog import object_record
 
 BUCKET_ID = 7 << 16
 LENGTHS = [0, 1, 399, 400, 401, 511, 799, 800, 801, 1022, 1023, 1024]

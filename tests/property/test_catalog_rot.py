@@ -19,19 +19,19 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from sos.catalog import keys
-from sos.catalog.codec import encode_members
-from sos.catalog.commands import Command, PutBucketSetting
-from sos.catalog.free_pages import check_pages
-from sos.catalog.model import BlobId, Body, BucketSetting
-from sos.catalog.probe import probe
-from sos.catalog.reader import CatalogReader
-from sos.catalog.store import CatalogStore
-from sos.errors import EXIT_DAMAGE, Corruption, FatalStop
-from sos.suspicion import suspect
-from tests.faults.pages import free_number, free_root
-from tests.faults.rot import write_over
-from tests.unit.catalog_samples import (
+from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop
+from sos.catalog.integrity.check_markers import suspect
+from sos.catalog.integrity.free_pages import check_pages
+from sos.catalog.integrity.probe import probe
+from sos.catalog.schema import keys
+from sos.catalog.schema.codec import encode_members
+from sos.catalog.schema.commands import Command, PutBucketSetting
+from sos.catalog.schema.model import BlobId, Body, BucketSetting
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.reader import CatalogReader
+from tests.support.faults.corruption import write_over
+from tests.support.faults.pages import free_number, free_root
+from tests.support.samples.catalog import (
     NODES,
     ROOT,
     Log,
@@ -342,7 +342,7 @@ def test_a_large_catalog_is_read_in_full_when_it_is_suspect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 50: after its core has crashed; once."""
-    monkeypatch.setattr("sos.catalog.probe.SCANNED_BYTES_MAX", 0)
+    monkeypatch.setattr("sos.catalog.integrity.probe.SCANNED_BYTES_MAX", 0)
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(
         store,

@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.codec import decode_result
-from sos.catalog.commands import (
+from sos.catalog.schema.codec import decode_result
+from sos.catalog.schema.commands import (
     Command,
     CopyObject,
     CreateAccessKey,
@@ -23,11 +23,10 @@ from sos.catalog.commands import (
     ReportHolders,
     RevokeAccessKey,
 )
-from sos.catalog.model import AccessKeyId, CopySourceCondition, StoredHeaders, WriteCondition
-from sos.catalog.store import CatalogStore
-from sos.catalog.views import View
-from tests.property.catalog_model import Model
-from tests.unit.catalog_samples import (
+from sos.catalog.schema.model import AccessKeyId, CopySourceCondition, StoredHeaders, WriteCondition
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.views import View
+from tests.support.samples.catalog import (
     NODES,
     ROOT,
     Entry,
@@ -38,6 +37,7 @@ from tests.unit.catalog_samples import (
     inline_body,
     put,
 )
+from tests.support.samples.catalog_model import Model
 
 OTHER = AccessKeyId("OTHERKEY")
 LONG = "k" * 450

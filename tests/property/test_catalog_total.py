@@ -9,16 +9,17 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.answers import Rejection
-from sos.catalog.audit import audit
-from sos.catalog.codec import (
+from sos.base.features import LEVEL
+from sos.base.packing import PackingError
+from sos.catalog.integrity.audit import audit
+from sos.catalog.schema.codec import (
     command_level,
     decode_command,
     decode_result,
     encode_command,
     encode_entry,
 )
-from sos.catalog.commands import (
+from sos.catalog.schema.commands import (
     AbortUpload,
     Command,
     CompleteUpload,
@@ -51,9 +52,8 @@ from sos.catalog.commands import (
     SetVersioning,
     UploadPart,
 )
-from sos.catalog.lifecycle import LifecycleRule, pack_rules
-from sos.catalog.locks import DefaultRetention, pack_retention
-from sos.catalog.model import (
+from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
     AccessKeyId,
@@ -75,19 +75,10 @@ from sos.catalog.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.store import CatalogStore
-from sos.levels import LEVEL
-from sos.packing import PackingError
-from tests.unit.catalog_samples import (
-    NODES,
-    ROOT,
-    Entry,
-    Log,
-    blob_body,
-    formation,
-    put,
-    run,
-)
+from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.catalog_store import CatalogStore
+from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 
 WIDE = "\U0010ffff"  # four bytes of UTF-8
 numbers = st.sampled_from([0, 1, 2, 5, 1 << 32, (1 << 46) - 1, 1 << 46, (1 << 63) - 1])

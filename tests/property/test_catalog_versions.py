@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.answers import Deleted, DeletedMany, Result, VersionPosition
-from sos.catalog.audit import audit
-from sos.catalog.commands import Command, DeleteEntry, DeleteObjects, SetVersioning
-from sos.catalog.model import NULL_VERSION, Stored, Versioning, VersionNumber
-from sos.catalog.store import CatalogStore
-from tests.unit.catalog_samples import (
+from sos.catalog.integrity.audit import audit
+from sos.catalog.schema.commands import Command, DeleteEntry, DeleteObjects, SetVersioning
+from sos.catalog.schema.model import NULL_VERSION, Stored, Versioning, VersionNumber
+from sos.catalog.schema.results import Deleted, DeletedMany, Result, VersionPosition
+from sos.catalog.store.catalog_store import CatalogStore
+from tests.support.samples.catalog import (
     ROOT,
     Log,
     blob_body,

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from tests.fuzz.mutation import load, search
-from tests.fuzz.parsers import PARSERS, verdict
+from tests.support.fuzz.mutation import load, search
+from tests.support.fuzz.parsers import PARSERS, verdict
 
 INPUTS = 300
 LONG_BYTES = 32 * 1024

@@ -8,9 +8,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from sos.errors import JournalDamaged
-from sos.raft.journal import FileJournal, open_journal
-from sos.raft.journal_format import (
+from sos.base.errors import JournalDamaged
+from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,
     Entry,
@@ -22,7 +21,8 @@ from sos.raft.journal_format import (
     parse_vote,
     segment_seed,
 )
-from tests.faults.simdisk import SimDisk
+from sos.raft.log.journal import FileJournal, open_journal
+from tests.support.faults.simdisk import SimDisk
 
 INCARNATION = "00112233445566ff"
 DIRECTORY = "/journal"

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
+from sos.raft.append_check import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
 from sos.raft.messages import Append
-from sos.raft.sanitize import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
 
 
 @dataclass

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.s3.errors import S3Error
-from tests.unit.s3_chunks import TRAILER, decode, encode
+from tests.support.s3.chunks import TRAILER, decode, encode
 
 CHUNKS = st.lists(st.integers(8192, 9000).map(lambda size: b"d" * size), max_size=3)
 

@@ -9,8 +9,8 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from sos.s3.policy import Effect, Question, parse_bucket_policy
-from sos.s3.policy_conditions import Pattern
+from sos.s3.access.policy import Effect, Question, parse_bucket_policy
+from sos.s3.access.policy_conditions import Pattern
 
 BUCKET = "buk"
 ALICE, BOB = "0a" * 32, "0b" * 32

@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import pytest
 
+from sos.s3.auth.sigv4 import Claim, SigningKeys, parse_authorization, verify
 from sos.s3.errors import S3Error
-from sos.s3.head import RequestHead
-from sos.s3.sigv4 import Claim, SigningKeys, parse_authorization, verify
-from tests.unit.s3_support import ACCESS_KEY, HOST, REGION, SECRET_KEY, now_ms, sign
+from sos.s3.http.head import RequestHead
+from tests.support.s3.requests import ACCESS_KEY, HOST, REGION, SECRET_KEY, now_ms, sign
 
 COUNT: Final = int(os.environ.get("SOS_SIGNATURES", "1000"))
 SEED: Final = int(os.environ.get("SOS_SIGNATURES_SEED", "1"))

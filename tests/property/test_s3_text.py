@@ -9,14 +9,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from lxml import etree
 
+from sos.s3.documents.listing import open_token, seal_token
+from sos.s3.documents.listing_xml import encode_url
 from sos.s3.errors import S3Error
-from sos.s3.listing import open_token, seal_token
-from sos.s3.listing_xml import encode_url
-from sos.s3.metadata import encode_words, normalise_value
-from sos.s3.target import S3Settings, parse_target
-from sos.s3.wire import WireError
-from sos.s3.xml import escape, parse_delete
-from tests.unit.s3_support import sent_head
+from sos.s3.http.parser import WireError
+from sos.s3.protocol.metadata import encode_words, normalise_value
+from sos.s3.protocol.xml import escape, parse_delete
+from sos.s3.routing.target import S3Settings, parse_target
+from tests.support.s3.requests import sent_head
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=60)
 XML_TEXT = st.text(  # what XML 1.0 can hold

@@ -8,7 +8,7 @@ from math import inf
 
 import pytest
 
-from sos.prove.client import Answer, Connection, ConnectionLost, Credentials, Garbled
+from sos.tools.prove.client import Answer, Connection, ConnectionLost, Credentials, Garbled
 
 KEYS = Credentials(access_key="a", secret_key="b")
 

@@ -21,10 +21,17 @@ import click
 import pytest
 
 from sos.cli.prove import prove
-from sos.prove.run import Report, Run
-from tests.prove import liars, troubled
-from tests.prove.memory_store import Handler, MemoryStore, Request, Response, Server, refusal
-from tests.unreached import Unreached
+from sos.tools.prove.run import Report, Run
+from tests.support.prove import faulty_stores, inconsistent_stores
+from tests.support.prove.memory_store import (
+    Handler,
+    MemoryStore,
+    Request,
+    Response,
+    Server,
+    refusal,
+)
+from tests.support.unreached import Unreached
 
 _DEADLINE_S = 60.0
 MINUTES = os.environ.get("SOS_PROVE_MINUTES", "0.15")
@@ -63,7 +70,7 @@ def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
     store = MemoryStore()
     page, document = tmp_path / "report.html", tmp_path / "report.json"
 
-    with _served(liars.DropsIfNoneMatch(store)) as url:
+    with _served(inconsistent_stores.DropsIfNoneMatch(store)) as url:
         process = _start(url, "--first", "--html", str(page), "--json", str(document))
         output, errors = process.communicate(timeout=_DEADLINE_S)
 
@@ -84,7 +91,7 @@ def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
 
 def test_a_report_that_cannot_be_written_changes_no_verdict() -> None:
     """The disk is full by then."""
-    with _served(liars.DropsIfNoneMatch(MemoryStore())) as url:
+    with _served(inconsistent_stores.DropsIfNoneMatch(MemoryStore())) as url:
         process = _start(url, "--first", "--json", "/dev/full")
         output, errors = process.communicate(timeout=_DEADLINE_S)
 
@@ -298,7 +305,7 @@ def test_what_an_endpoint_refused_is_told() -> None:
     """The other one's answers may be enough for every verdict."""
     store = MemoryStore()
 
-    with _served(store) as good, _served(troubled.knows_no_conditions(store)) as bad:
+    with _served(store) as good, _served(faulty_stores.knows_no_conditions(store)) as bad:
         output, _ = _start(good, bad, "--minutes", "0.05").communicate(timeout=_DEADLINE_S)
 
     assert f"Not served by {bad}: 501 NotImplemented" in output

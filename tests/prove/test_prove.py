@@ -10,23 +10,23 @@ from functools import partial
 
 import pytest
 
-from sos.prove.client import Credentials
-from sos.prove.judge import ANSWERS_MIN, Judge, Verdict
-from sos.prove.properties import Property
-from sos.prove.run import Plan, Report, Run
-from sos.prove.s3 import parse_endpoint
-from sos.prove.story import tell
-from tests.prove import liars, troubled
-from tests.prove.memory_store import Handler, MemoryStore, Server
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.explanation import tell
+from sos.tools.prove.properties import Property
+from sos.tools.prove.run import Plan, Report, Run
+from sos.tools.prove.s3 import parse_endpoint
+from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Verdict
+from tests.support.prove import faulty_stores, inconsistent_stores
+from tests.support.prove.memory_store import Handler, MemoryStore, Server
 
 _SECONDS_MAX = 60.0
 _SECOND_LOOK_S = 3.0
 LIARS: dict[Property, Callable[[Handler], Handler]] = {
-    Property.GET: liars.CachedGet,
-    Property.CREATE: liars.DropsIfNoneMatch,
-    Property.KEPT: liars.ForgetsPuts,
-    Property.LIST: liars.ListsLate,
-    Property.MULTIPART: liars.HalvesMultipart,
+    Property.GET: inconsistent_stores.CachedGet,
+    Property.CREATE: inconsistent_stores.DropsIfNoneMatch,
+    Property.KEPT: inconsistent_stores.ForgetsPuts,
+    Property.LIST: inconsistent_stores.ListsLate,
+    Property.MULTIPART: inconsistent_stores.HalvesMultipart,
 }
 
 
@@ -100,7 +100,7 @@ def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report
 
 def test_a_cache_that_outlives_the_rest_loses_nothing() -> None:
     """A GET that is old when all has been quiet for a while is still only old: what is read later tells."""
-    liar = liars.CachedGet(MemoryStore(), seconds=2.0)
+    liar = inconsistent_stores.CachedGet(MemoryStore(), seconds=2.0)
 
     report = asyncio.run(_judge(liar, lambda judge: Property.GET in judge.broken(), rest_s=0.1))
 
@@ -113,7 +113,7 @@ def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
     def is_enough(judge: Judge) -> bool:
         return judge.unexplained >= 8
 
-    report = asyncio.run(_judge(liars.RefusesWhatItDoes(MemoryStore()), is_enough))
+    report = asyncio.run(_judge(inconsistent_stores.RefusesWhatItDoes(MemoryStore()), is_enough))
 
     assert _of(report, Verdict.VIOLATED) == {Property.REFUSED}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
@@ -122,7 +122,7 @@ def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
 
 def test_a_copy_that_was_never_made() -> None:
     """Acknowledged, with an ETag that nobody can know: the destination must have changed all the same."""
-    liar = liars.ForgetsCopies(MemoryStore(has_own_etags=True))
+    liar = inconsistent_stores.ForgetsCopies(MemoryStore(has_own_etags=True))
 
     report = asyncio.run(_judge(liar, lambda judge: Property.KEPT in judge.broken(), 0.1))
 
@@ -132,13 +132,17 @@ def test_a_copy_that_was_never_made() -> None:
 @pytest.mark.parametrize(
     ("liar", "broken", "told"),
     [
-        (liars.LabelsLate, Property.ETAG, " under the ETag of "),
-        (partial(liars.Mislabels, method="GET"), Property.ETAG, "another ETag"),
-        (partial(liars.Mislabels, method="HEAD"), Property.ETAG, "another ETag"),
-        (partial(liars.Mislabels, method="PUT"), Property.ETAG, "another ETag"),
-        (partial(liars.Mislabels, method="GET", is_list=True), Property.ETAG, "another ETag"),
-        (liars.ListsTwice, Property.LIST, " twice"),
-        (liars.ListsStrangers, Property.LIST, "ghost, which nobody wrote"),
+        (inconsistent_stores.LabelsLate, Property.ETAG, " under the ETag of "),
+        (partial(inconsistent_stores.Mislabels, method="GET"), Property.ETAG, "another ETag"),
+        (partial(inconsistent_stores.Mislabels, method="HEAD"), Property.ETAG, "another ETag"),
+        (partial(inconsistent_stores.Mislabels, method="PUT"), Property.ETAG, "another ETag"),
+        (
+            partial(inconsistent_stores.Mislabels, method="GET", is_list=True),
+            Property.ETAG,
+            "another ETag",
+        ),
+        (inconsistent_stores.ListsTwice, Property.LIST, " twice"),
+        (inconsistent_stores.ListsStrangers, Property.LIST, "ghost, which nobody wrote"),
     ],
 )
 def test_an_answer_that_is_wrong_by_itself(
@@ -156,7 +160,7 @@ def test_who_promises_404_for_a_conditional_delete_of_nothing_is_held_to_it() ->
     """As SOS is by `sos prove --local`."""
 
     async def ask() -> Report:
-        async with Server(troubled.deletes_what_is_absent(MemoryStore())) as server:
+        async with Server(faulty_stores.deletes_what_is_absent(MemoryStore())) as server:
             plan = _plan(server.url, lambda judge: bool(judge.broken()), 0.1)
             return await Run(replace(plan, is_absent_ok=False)).run()
 

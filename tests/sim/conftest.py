@@ -8,9 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.crash.calls import PATHS, Run
-from tests.sim.nodes.cluster import Cluster
-from tests.sim.nodes.schedule import listening
+from tests.support.crash.calls import PATHS, Run
+from tests.support.node_sim.cluster import Cluster
+from tests.support.node_sim.schedule import listening
 
 
 @pytest.fixture

@@ -8,21 +8,21 @@ from typing import Any, Final, cast
 
 import pytest
 
-from sos.catalog.answers import Done
-from sos.catalog.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
-from sos.errors import NotAllowed
-from sos.gateway import UseCases
-from sos.s3.access_settings import REMOVED
-from sos.s3.admissions import Admissions
-from sos.s3.gate import ANONYMOUS_KEY
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
+from sos.catalog.schema.results import Done
+from sos.node.gateway import UseCases
+from sos.s3.access.authorizer import Admissions
+from sos.s3.access.bucket_settings import REMOVED
+from sos.s3.auth.authenticate import ANONYMOUS_KEY
 from sos.s3.handlers.common import Cluster as Facts
 from sos.service.requests import Found, PutRequest, Target
-from tests.sim.nodes.clients import BUCKET, Body
-from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
-from tests.sim.nodes.faults import Injector
-from tests.sim.nodes.schedule import draw_faults, listening
-from tests.unit.catalog_samples import PLAIN
-from tests.unit.s3_support import find_operation, make_head
+from tests.support.node_sim.clients import BUCKET, Body
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.faults import Injector
+from tests.support.node_sim.schedule import draw_faults, listening
+from tests.support.s3.requests import find_operation, make_head
+from tests.support.samples.catalog import PLAIN
 
 SECONDS: Final = 12.0  # of faults, on the virtual clock
 ANSWER_S: Final = 40.0

@@ -13,23 +13,23 @@ from typing import Any, Final
 
 import pytest
 
-from sos import suspicion
-from sos.blob.layout import blob_path
-from sos.catalog.environment import DATA_FILE
-from sos.catalog.model import StoredHeaders
-from sos.catalog.probe import probe
-from sos.catalog.store import CatalogStore
-from sos.core import start
-from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
-from sos.limits import MIB
-from sos.raft.identity import DataDirectory
-from sos.raft.vote import VOTE_NAME
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
+from sos.base.limits import MIB
+from sos.blob.store.layout import blob_path
+from sos.catalog.integrity import check_markers
+from sos.catalog.integrity.probe import probe
+from sos.catalog.schema.model import StoredHeaders
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.environment import DATA_FILE
+from sos.cluster.bootstrap.identity import DataDirectory
+from sos.node import startup
+from sos.raft.log.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
-from tests.crash.calls import PATHS, Run, _read, _target
-from tests.faults.rot import rot_body, write_over
-from tests.faults.simdisk import SimDisk
-from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
-from tests.sim.nodes.schedule import listening
+from tests.support.crash.calls import PATHS, Run, _read, _target
+from tests.support.faults.corruption import rot_body, write_over
+from tests.support.faults.simdisk import SimDisk
+from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
+from tests.support.node_sim.schedule import listening
 
 _BLOB_BYTES: Final = 20_000
 
@@ -349,17 +349,17 @@ def test_a_damaged_catalog_makes_a_new_member(
     run: Run, damage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenarios 50, 51; P7, P16. A real core probes in a child, which a simulated one has not: here it is the same process."""
-    open_catalog = start.open_catalog
+    open_catalog = startup.open_catalog
 
     def open_probed(directory: DataDirectory, *more: Any) -> CatalogStore:
-        if start.has_catalog(directory):
+        if startup.has_catalog(directory):
             try:
                 probe(directory.part("catalog"))
             except Corruption as error:
                 raise StartRefused(str(error), exit_code=EXIT_DAMAGE) from error
         return open_catalog(directory, *more)
 
-    monkeypatch.setattr(start, "open_catalog", open_probed)
+    monkeypatch.setattr(startup, "open_catalog", open_probed)
     _store(run, "key")
     run.machine.kill()
     run.machine.catalog.close()
@@ -397,7 +397,7 @@ def test_who_started_with_a_rotten_small_body_is_in_sync_only_once_it_is_whole(
     run: Run, monkeypatch: pytest.MonkeyPatch, rotten_bytes: int, *, is_put_back: bool
 ) -> None:
     """Else the next member is restarted, and half a minute later two are empty at once."""
-    monkeypatch.setattr("sos.service.rotten._PASSES_MAX", 8)
+    monkeypatch.setattr("sos.workers.inline_repair._PASSES_MAX", 8)
     machine, body = run.machine, body_of(1, 3_000)
     run.put("key", len(body))
     run.until(run.cluster.is_whole)
@@ -428,20 +428,20 @@ def test_rotten_small_bodies_are_put_back_although_the_look_at_their_mark_fails(
             raise errors.pop()
         return stat(path, **options)
 
-    suspicion.note_rotten_bodies(catalog)
+    check_markers.note_rotten_bodies(catalog)
     monkeypatch.setattr(os, "stat", fail_once)
 
     run.machine.kill_gateway(0)
 
     run.until(lambda: not errors)
-    assert run.cluster.world.wait_for(lambda: not suspicion.has_rotten_bodies(catalog), 5.0)
+    assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 5.0)
 
 
 def test_a_background_task_of_a_gateway_begins_again_after_an_error(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 45: it ended with one line in the log; here the node was never in sync again."""
-    catalog, clear = run.machine.catalog.directory, suspicion.clear_rotten_bodies
+    catalog, clear = run.machine.catalog.directory, check_markers.clear_rotten_bodies
     errors = [MemoryError()]
 
     def fail_once(directory: Path) -> None:
@@ -449,14 +449,14 @@ def test_a_background_task_of_a_gateway_begins_again_after_an_error(
             raise errors.pop()
         clear(directory)
 
-    suspicion.note_rotten_bodies(catalog)
-    monkeypatch.setattr(suspicion, "clear_rotten_bodies", fail_once)
-    monkeypatch.setattr("tests.sim.nodes.schedule._BUGS", frozenset())
+    check_markers.note_rotten_bodies(catalog)
+    monkeypatch.setattr(check_markers, "clear_rotten_bodies", fail_once)
+    monkeypatch.setattr("tests.support.node_sim.schedule._BUGS", frozenset())
 
     run.machine.kill_gateway(0)
 
     run.until(lambda: not errors)
-    assert run.cluster.world.wait_for(lambda: not suspicion.has_rotten_bodies(catalog), 10.0)
+    assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 10.0)
 
 
 def _put_back_catalog(run: Run, writes: int) -> None:

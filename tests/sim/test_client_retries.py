@@ -4,15 +4,15 @@ import hashlib
 
 import pytest
 
-from sos.catalog.answers import Rejection
-from sos.catalog.model import AccessKeyId, Stored, WriteCondition
+from sos.catalog.schema.model import AccessKeyId, Stored, WriteCondition
+from sos.catalog.schema.results import Rejection
 from sos.service.requests import Found, Invocation, PutRequest, Target
-from tests.sim.nodes.clients import BUCKET, Body
-from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
-from tests.sim.nodes.faults import Injector
-from tests.sim.nodes.schedule import draw_faults, listening
 from tests.sim.test_access import ANSWER_S, FAULTS
-from tests.unit.catalog_samples import PLAIN
+from tests.support.node_sim.clients import BUCKET, Body
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.faults import Injector
+from tests.support.node_sim.schedule import draw_faults, listening
+from tests.support.samples.catalog import PLAIN
 
 FAULTS_S = 10.0
 CALLS_MIN = 20

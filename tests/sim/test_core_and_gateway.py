@@ -8,11 +8,11 @@ from typing import Final
 
 import pytest
 
-from sos.catalog.model import WriteCondition
-from sos.errors import Unavailable
-from tests.crash.calls import Run, _read
-from tests.sim.nodes.machine import Machine
-from tests.sim.nodes.streams import End
+from sos.base.errors import Unavailable
+from sos.catalog.schema.model import WriteCondition
+from tests.support.crash.calls import Run, _read
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.streams import End
 
 _INLINE_BYTES: Final = 300
 

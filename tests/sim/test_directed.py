@@ -11,25 +11,25 @@ from typing import Any, Final
 
 import pytest
 
-from sos.blob.layout import blob_path
-from sos.catalog.answers import Digests
-from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
-from sos.catalog.views import View
+from sos.base.errors import EXIT_DAMAGE, OutcomeUnknown
+from sos.base.limits import MIB
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
+from sos.catalog.schema.results import Digests
+from sos.catalog.store.views import View
 from sos.cli.doctor import diagnose
-from sos.core.status import formed_status
-from sos.errors import EXIT_DAMAGE, OutcomeUnknown
-from sos.gateway import UseCases
-from sos.limits import MIB
+from sos.cluster.health.status import formed_status
+from sos.node.gateway import UseCases
 from sos.raft.api import Applied, ProposeOutcome
 from sos.service.requests import CopyRequest, Found, PutRequest, Target
-from tests.crash.calls import PATHS, Run
-from tests.crash.uploads import upload
-from tests.sim.nodes import schedule
-from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
-from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
-from tests.sim.nodes.machine import Machine
-from tests.sim.nodes.schedule import listening
-from tests.sim.nodes.streams import End
+from tests.support.crash.calls import PATHS, Run
+from tests.support.crash.uploads import upload
+from tests.support.node_sim import schedule
+from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.streams import End
 
 _TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
 _TYPE: Final = "text/found-nowhere-else"

@@ -9,10 +9,11 @@ from typing import Any, Final
 
 import pytest
 
-from sos.blob.layout import blob_path
-from sos.catalog.answers import PartFault, PartRefused, Result
-from sos.catalog.commands import ListedPart
-from sos.catalog.model import (
+from sos.base.errors import Corruption
+from sos.base.limits import MIB
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema.commands import ListedPart
+from sos.catalog.schema.model import (
     ALWAYS,
     AccessKeyId,
     CopySourceCondition,
@@ -20,9 +21,8 @@ from sos.catalog.model import (
     StoredHeaders,
     UploadId,
 )
-from sos.errors import Corruption
-from sos.gateway import UseCases
-from sos.limits import MIB
+from sos.catalog.schema.results import PartFault, PartRefused, Result
+from sos.node.gateway import UseCases
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
@@ -31,11 +31,11 @@ from sos.service.requests import (
     PutRequest,
     Target,
 )
-from tests.crash.calls import Run
-from tests.crash.uploads import upload
-from tests.sim.nodes.clients import BUCKET, Body, body_of, etag_of
-from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
-from tests.sim.nodes.schedule import listening
+from tests.support.crash.calls import Run
+from tests.support.crash.uploads import upload
+from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.schedule import listening
 
 _KEY: Final = AccessKeyId(ACCESS_KEY)
 _OBJECT: Final = Target(access_key=_KEY, bucket=BUCKET, key="object")

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from sos.catalog.model import AccessKeyId, Stored, StoredHeaders
-from sos.gateway import UseCases
-from sos.limits import MIB
+from sos.base.limits import MIB
+from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
+from sos.node.gateway import UseCases
 from sos.service.requests import Found, PutRequest, Target
-from tests.sim.nodes.clients import BUCKET, Body, body_of
-from tests.sim.nodes.cluster import ACCESS_KEY, Cluster
-from tests.sim.nodes.machine import Machine
-from tests.sim.nodes.schedule import listening
+from tests.support.node_sim.clients import BUCKET, Body, body_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.schedule import listening
 
 _TARGET = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="known to two")
 _PATIENCE_S = 60.0

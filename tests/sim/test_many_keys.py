@@ -7,8 +7,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from sos.admin.server import KeyLimits
-from sos.core.keys import AccessKeys
-from tests.crash.calls import Run
+from sos.cluster.access_keys import AccessKeys
+from tests.support.crash.calls import Run
 
 _Answer = TypeVar("_Answer")
 

@@ -11,16 +11,16 @@ from typing import Any, Final
 
 import pytest
 
-from sos.catalog.answers import DeletedMany, Done, KeyPage, Rejection, Result
+from sos.catalog.schema.results import DeletedMany, Done, KeyPage, Rejection, Result
 from sos.service.buckets import BucketService
 from sos.service.multipart import UploadService
 from sos.service.objects import ObjectService
-from tests.sim.checks import Violation
-from tests.sim.nodes.faults import Fault
-from tests.sim.nodes.schedule import Report, draw_faults, run_seed
-from tests.sim.nodes.shrink import shrink, write_test
-from tests.sim.nodes.sometimes import missing
-from tests.sim.traces import assert_one_trace
+from tests.support.node_sim.faults import Fault
+from tests.support.node_sim.schedule import Report, draw_faults, run_seed
+from tests.support.node_sim.shrink import shrink, write_test
+from tests.support.node_sim.sometimes import missing
+from tests.support.raft_sim.checks import Violation
+from tests.support.raft_sim.traces import assert_one_trace
 
 SECONDS = 2 * float(os.environ.get("SOS_SIM_SECONDS", "25"))
 FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
@@ -168,7 +168,7 @@ def test_a_lie_about_many_keys_is_found(
 def test_a_seed_of_whole_nodes_is_a_run() -> None:
     """Determinism (faults.md 3.3): seeds twice, in processes of different hash seeds, equal traces."""
     program = (
-        "from tests.sim.nodes.schedule import run_seed\n"
+        "from tests.support.node_sim.schedule import run_seed\n"
         "print([run_seed(seed, seconds=4.0).digest for seed in (3, 9, 70)])"
     )
     assert_one_trace(program)
@@ -178,8 +178,8 @@ def test_a_seed_of_whole_nodes_is_a_run() -> None:
 def test_members_that_miss_a_blob_are_noted_in_one_order() -> None:
     """P11: in processes of different hash seeds, too, while two of five nodes at a time take no blobs."""
     program = (
-        "from tests.sim.nodes.faults import Fault\n"
-        "from tests.sim.nodes.schedule import run_seed\n"
+        "from tests.support.node_sim.faults import Fault\n"
+        "from tests.support.node_sim.schedule import run_seed\n"
         "pairs = ('n1', 'n2'), ('n3', 'n4'), ('n5', 'n1'), ('n2', 'n3'), ('n4', 'n5')\n"
         "faults = [Fault(0.1 + at, 'pause_gateway', name, '', 0.9) for at, pair in enumerate(pairs) for name in pair]\n"
         "report = run_seed(3, nodes=5, seconds=5.0, faults=faults, clients=6)\n"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from sos.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.raft.api import (
     Applied,
     LogDetached,
@@ -18,7 +18,7 @@ from sos.raft.api import (
     RefusedReason,
     Unknown,
 )
-from sos.raft.journal import open_journal
+from sos.raft.log.journal import open_journal
 from sos.raft.members import Member
 from sos.raft.messages import (
     BarrierAnswer,
@@ -32,9 +32,9 @@ from sos.raft.messages import (
 )
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
-from tests.faults.simdisk import SimDisk
-from tests.sim.bed import JOURNAL, Bed, BedSettings, Crash, Host
-from tests.sim.schedule import take_all_back
+from tests.support.faults.simdisk import SimDisk
+from tests.support.raft_sim.cluster import JOURNAL, Bed, BedSettings, Crash, Host
+from tests.support.raft_sim.schedule import take_all_back
 
 
 def _raft(host: Host) -> RaftNode:
@@ -903,7 +903,7 @@ def test_a_full_member_follows_into_a_new_term_only_from_near(
     monkeypatch: pytest.MonkeyPatch, missed: int, follows: bool
 ) -> None:
     """Scenario 37: where the others go on, it keeps its last room."""
-    monkeypatch.setattr("sos.raft.following._NEAR_ENTRIES", 5)
+    monkeypatch.setattr("sos.raft.follower._NEAR_ENTRIES", 5)
     bed, leader, (full, heir) = _ready()
     full.is_full = True
     before = _raft(full)._log.last_index

@@ -9,7 +9,7 @@ import pytest
 from sos.raft.members import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
-from tests.sim.bed import Bed, BedSettings, Host
+from tests.support.raft_sim.cluster import Bed, BedSettings, Host
 
 EPOCH = 1 << 32 | 7
 

@@ -10,22 +10,22 @@ from typing import Any, Final, cast
 
 import pytest
 
-from sos.blob.format import file_bytes
-from sos.blob.layout import FAN_OUT, blob_path
-from sos.blob.peer_client import PeerClient
-from sos.catalog.commands import Command
-from sos.catalog.model import AccessKeyId, NodeId, WriteCondition
-from sos.core.metrics import CoreMetrics
-from sos.core.status import formed_status
-from sos.gateway import UseCases
-from sos.limits import KIB, MIB
-from sos.service.access import ADMISSION, Admission
-from sos.service.courtesy import Courtesy
+from sos.base.limits import KIB, MIB
+from sos.blob.rpc.client import PeerClient
+from sos.blob.store.format import file_bytes
+from sos.blob.store.layout import FAN_OUT, blob_path
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import AccessKeyId, NodeId, WriteCondition
+from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.health.status import formed_status
+from sos.node.gateway import UseCases
+from sos.service.catalog_client import ADMISSION, Admission
 from sos.service.requests import Target
-from tests.crash.calls import Run
-from tests.sim.nodes.clients import BUCKET
-from tests.sim.nodes.cluster import ACCESS_KEY
-from tests.sim.nodes.machine import Machine
+from sos.workers.throttle import Courtesy
+from tests.support.crash.calls import Run
+from tests.support.node_sim.clients import BUCKET
+from tests.support.node_sim.cluster import ACCESS_KEY
+from tests.support.node_sim.machine import Machine
 
 _SIZES: Final = {"small": [20 * KIB] * 130, "large": [3 * MIB] * 6}
 

@@ -8,8 +8,8 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.schedule import Report, run_seed
-from tests.sim.traces import assert_one_trace
+from tests.support.raft_sim.schedule import Report, run_seed
+from tests.support.raft_sim.traces import assert_one_trace
 
 SECONDS = float(os.environ.get("SOS_SIM_SECONDS", "25"))
 FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
@@ -85,7 +85,7 @@ def test_a_report_tells_how_to_run_its_seed_again(mode: str) -> None:
 def test_a_seed_is_a_run() -> None:
     """Determinism (faults.md 3.3): three seeds twice, in processes of different hash seeds, equal traces."""
     program = (
-        "from tests.sim.schedule import run_seed\n"
+        "from tests.support.raft_sim.schedule import run_seed\n"
         "print([run_seed(seed, seconds=6.0, catalog=seed == 5).digest for seed in (3, 4, 5)])"
     )
     assert_one_trace(program)

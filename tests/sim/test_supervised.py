@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import pytest
 
-from sos.catalog.environment import DATA_FILE, used_bytes
-from sos.errors import EXIT_DISK
-from sos.raft.vote import VOTE_NAME
-from tests.crash.calls import Run, _read
-from tests.faults.readers import reading
-from tests.sim.nodes.cluster import Cluster
-from tests.sim.nodes.machine import Machine
-from tests.sim.nodes.supervised import SupervisedCluster, SupervisedMachine
+from sos.base.errors import EXIT_DISK
+from sos.catalog.store.environment import DATA_FILE, used_bytes
+from sos.raft.log.vote import VOTE_NAME
+from tests.support.crash.calls import Run, _read
+from tests.support.faults.readers import reading
+from tests.support.node_sim.cluster import Cluster
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.supervised import SupervisedCluster, SupervisedMachine
 
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 5_000

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from sos.raft.messages import Append, AppendReply, RequestVote, decode, encode, encode_members
-from tests.sim.bed import Bed, BedSettings, Host
-from tests.sim.checks import Violation
-from tests.sim.schedule import run_seed
-from tests.sim.switches import SWITCHES
+from tests.support.raft_sim.checks import Violation
+from tests.support.raft_sim.cluster import Bed, BedSettings, Host
+from tests.support.raft_sim.schedule import run_seed
+from tests.support.raft_sim.switches import SWITCHES
 
 SEEDS = 30  # a random schedule must show the violation within these
 _SHOWN_BY = {"ack_before_sync": 16}  # tried first: the seeds before it take ten seconds

@@ -8,8 +8,8 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.bed import Bed
-from tests.sim.wiping import run_wiping_seed
+from tests.support.raft_sim.cluster import Bed
+from tests.support.raft_sim.wiping import run_wiping_seed
 
 SECONDS = float(os.environ.get("SOS_SIM_SECONDS", "25")) / 3
 FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))

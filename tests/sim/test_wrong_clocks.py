@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.crash.calls import Run
-from tests.sim.nodes.machine import Machine
+from tests.support.crash.calls import Run
+from tests.support.node_sim.machine import Machine
 
 _MONTH_MS: Final = 30 * 24 * 3_600_000
 

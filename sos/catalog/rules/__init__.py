@@ -11,8 +11,38 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from sos.catalog.answers import Done
-from sos.catalog.commands import (
+from sos.catalog.rules.access_keys import (
+    decide_create_access_key,
+    decide_create_account,
+    decide_revoke_access_key,
+    decide_rotate_root_key,
+)
+from sos.catalog.rules.blob import decide_raise_sweep_floor, decide_report_holders
+from sos.catalog.rules.bucket import (
+    decide_create_bucket,
+    decide_delete_bucket,
+    decide_put_bucket_setting,
+    decide_set_versioning,
+)
+from sos.catalog.rules.invocation import decide_idempotent
+from sos.catalog.rules.lifecycle import decide_expire
+from sos.catalog.rules.multipart import (
+    decide_abort_upload,
+    decide_complete_upload,
+    decide_create_upload,
+    decide_upload_part,
+)
+from sos.catalog.rules.object import (
+    decide_copy_object,
+    decide_delete_object,
+    decide_delete_objects,
+    decide_put_object,
+    decide_put_object_acl,
+    decide_put_object_lock,
+    decide_put_object_tags,
+)
+from sos.catalog.rules.view import CatalogView, Decision
+from sos.catalog.schema.commands import (
     AbortUpload,
     Command,
     CompleteUpload,
@@ -40,37 +70,7 @@ from sos.catalog.commands import (
     SetVersioning,
     UploadPart,
 )
-from sos.catalog.rules.blob import decide_raise_sweep_floor, decide_report_holders
-from sos.catalog.rules.bucket import (
-    decide_create_bucket,
-    decide_delete_bucket,
-    decide_put_bucket_setting,
-    decide_set_versioning,
-)
-from sos.catalog.rules.expiry import decide_expire
-from sos.catalog.rules.invocation import decide_idempotent
-from sos.catalog.rules.key import (
-    decide_create_access_key,
-    decide_create_account,
-    decide_revoke_access_key,
-    decide_rotate_root_key,
-)
-from sos.catalog.rules.object import (
-    decide_copy_object,
-    decide_delete_object,
-    decide_delete_objects,
-    decide_put_object,
-    decide_put_object_acl,
-    decide_put_object_lock,
-    decide_put_object_tags,
-)
-from sos.catalog.rules.upload import (
-    decide_abort_upload,
-    decide_complete_upload,
-    decide_create_upload,
-    decide_upload_part,
-)
-from sos.catalog.rules.view import CatalogView, Decision
+from sos.catalog.schema.results import Done
 
 __all__ = ["CatalogView", "Decision", "decide"]
 

@@ -5,10 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import groupby
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.commands import Position, RaiseSweepFloor, ReportHolders
-from sos.catalog.keys import first_index_of
-from sos.catalog.model import BlobBody, BlobId, BlobRecord, Body, InlineBody, Member
 from sos.catalog.rules.view import (
     AddBlob,
     AddHolder,
@@ -25,6 +21,10 @@ from sos.catalog.rules.view import (
     SetSweepFloor,
     Write,
 )
+from sos.catalog.schema.commands import Position, RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, Body, InlineBody, Member
+from sos.catalog.schema.results import Done, Rejection
 
 
 def write_quorum(members: tuple[Member, ...]) -> int:

@@ -5,23 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, Protocol
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.commands import (
-    CreateBucket,
-    DeleteBucket,
-    Position,
-    PutBucketSetting,
-    SetVersioning,
-)
-from sos.catalog.model import (
-    NOBODY,
-    AccessKeyId,
-    AccountId,
-    BucketRecord,
-    BucketSetting,
-    Versioning,
-)
-from sos.catalog.rules.key import account_of
+from sos.catalog.rules.access_keys import account_of
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
@@ -32,6 +16,22 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
+from sos.catalog.schema.commands import (
+    CreateBucket,
+    DeleteBucket,
+    Position,
+    PutBucketSetting,
+    SetVersioning,
+)
+from sos.catalog.schema.model import (
+    NOBODY,
+    AccessKeyId,
+    AccountId,
+    BucketRecord,
+    BucketSetting,
+    Versioning,
+)
+from sos.catalog.schema.results import Done, Rejection
 
 # Who may do what depends on these: a request that was judged before one of them changed is judged again.
 _ACCESS_SETTINGS: Final = frozenset(

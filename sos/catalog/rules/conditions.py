@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.catalog.answers import Rejection
-from sos.catalog.model import CopySourceCondition, ObjectRecord, WriteCondition
+from sos.catalog.schema.model import CopySourceCondition, ObjectRecord, WriteCondition
+from sos.catalog.schema.results import Rejection
 
 
 def write_refusal(condition: WriteCondition, current: ObjectRecord | None) -> Rejection | None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from sos.catalog.answers import Rejection
-from sos.catalog.commands import Command, Idempotent, Position
-from sos.catalog.rules.key import account_of
+from sos.base.limits import INVOCATION_KEPT_MS
+from sos.catalog.rules.access_keys import account_of
 from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
-from sos.limits import INVOCATION_KEPT_MS
+from sos.catalog.schema.commands import Command, Idempotent, Position
+from sos.catalog.schema.results import Rejection
 
 # These rejections are not answers for the client. The gateway corrects the command and proposes it
 # again, so saving one would make the call fail for good.

@@ -9,8 +9,18 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
-from sos.catalog.answers import Deleted, DeletedMany, Done, Rejection
-from sos.catalog.commands import (
+from sos.base.limits import OBJECT_BYTES_MAX
+from sos.catalog.rules.access_keys import account_of, others_refusal, owner_of_object
+from sos.catalog.rules.blob import decide_body, size_of
+from sos.catalog.rules.bucket import admitted, is_admitted
+from sos.catalog.rules.conditions import source_allows, write_refusal
+from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    Write,
+)
+from sos.catalog.schema.commands import (
     CopyObject,
     DeleteEntry,
     DeleteObject,
@@ -21,8 +31,7 @@ from sos.catalog.commands import (
     PutObjectLock,
     PutObjectTags,
 )
-from sos.catalog.locks import is_locked, may_retain
-from sos.catalog.model import (
+from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,
     BucketRecord,
@@ -33,17 +42,8 @@ from sos.catalog.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.rules.blob import decide_body, size_of
-from sos.catalog.rules.bucket import admitted, is_admitted
-from sos.catalog.rules.conditions import source_allows, write_refusal
-from sos.catalog.rules.current import BucketChange, has_lock, lock_refusal, stored
-from sos.catalog.rules.key import account_of, others_refusal, owner_of_object
-from sos.catalog.rules.view import (
-    CatalogView,
-    Decision,
-    Write,
-)
-from sos.limits import OBJECT_BYTES_MAX
+from sos.catalog.schema.object_lock import is_locked, may_retain
+from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 
 
 def decide_put_object(view: CatalogView, command: PutObject, position: Position) -> Decision:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Protocol
 
-from sos.catalog.answers import Result, SavedResult
-from sos.catalog.model import (
+from sos.base.values import value
+from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
     AccountRecord,
@@ -28,7 +28,7 @@ from sos.catalog.model import (
     UploadRecord,
     VersionNumber,
 )
-from sos.values import value
+from sos.catalog.schema.results import Result, SavedResult
 
 
 class CatalogView(Protocol):

@@ -5,6 +5,6 @@
 
 from __future__ import annotations
 
-from sos.s3.handlers.dispatch import Handlers
+from sos.s3.routing.dispatch import Handlers
 
 __all__ = ["Handlers"]

@@ -4,32 +4,32 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.model import BucketSetting, Stored
-from sos.s3.acl import OF_BUCKET_OWNER, parse_acl_document, render_acl, simplified
-from sos.s3.admission import current_admission
-from sos.s3.body import read_document
-from sos.s3.display_names import with_display_names
+from sos.catalog.schema.model import BucketSetting, Stored
+from sos.catalog.schema.results import Done, Rejection
+from sos.s3.access.acl import OF_BUCKET_OWNER, parse_acl_document, render_acl, simplified
+from sos.s3.access.authorize import current_admission
+from sos.s3.access.limited_keys import check_object_acl
+from sos.s3.access.policy import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.handlers.versions import Versions
-from sos.s3.limited_keys import check_object_acl
-from sos.s3.policy import parse_bucket_policy
-from sos.s3.xml import document, element
+from sos.s3.protocol.body import read_document
+from sos.s3.protocol.display_names import with_display_names
+from sos.s3.protocol.xml import document, element
 from sos.service.conflicts import conflict_attempts
 
 if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster, OwnerCheck
-    from sos.s3.operations import (
+    from sos.s3.routing.operations import (
         GetBucketAcl,
         GetBucketPolicyStatus,
         GetObjectAcl,
         PutBucketAcl,
         PutObjectAcl,
     )
-    from sos.s3.target import S3Settings
+    from sos.s3.routing.target import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.objects import ObjectService
 

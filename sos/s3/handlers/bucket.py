@@ -4,39 +4,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.answers import Done, Rejection
-from sos.catalog.locks import pack_retention
-from sos.catalog.model import BucketSetting
-from sos.catalog.rules.current import has_lock
-from sos.s3.acl import accounts_in, simplified, unknown_grantee
-from sos.s3.body import read_document
-from sos.s3.errors import FeatureNotImplemented
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
-from sos.s3.limited_keys import needs_admin
-from sos.s3.new_buckets import (
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.object_lock import pack_retention
+from sos.catalog.schema.results import Done, Rejection
+from sos.s3.access.acl import accounts_in, simplified, unknown_grantee
+from sos.s3.access.limited_keys import needs_admin
+from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
     first_settings,
     has_first_settings,
     parse_create_bucket,
 )
-from sos.s3.subresources import is_in_force, render_subresource
-from sos.s3.tagging import pack_tags
-from sos.s3.xml import (
-    bucket_arn,
-    parse_versioning,
-    render_location,
-    render_versioning,
-)
+from sos.s3.documents.subresources import is_in_force, render_subresource
+from sos.s3.documents.tagging import pack_tags
+from sos.s3.errors import FeatureNotImplemented
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import rejected
+from sos.s3.protocol.body import read_document
+from sos.s3.protocol.xml import bucket_arn, parse_versioning, render_location, render_versioning
 
 if TYPE_CHECKING:
-    from sos.catalog.answers import Result
-    from sos.catalog.model import BucketRecord
+    from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.schema.results import Result
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster, OwnerCheck
-    from sos.s3.operations import (
+    from sos.s3.routing.operations import (
         BucketOperation,
         CreateBucket,
         DeleteBucket,
@@ -48,7 +43,7 @@ if TYPE_CHECKING:
         PutBucketVersioning,
         PutSubresource,
     )
-    from sos.s3.target import S3Settings
+    from sos.s3.routing.target import S3Settings
     from sos.service.buckets import BucketService
 
 # Where creating one's own bucket again is a success, for historical reasons (S3 API: CreateBucket).

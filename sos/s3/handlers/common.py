@@ -5,23 +5,23 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.answers import Rejection
-from sos.catalog.model import NOBODY, AccountId, account_number
+from sos.catalog.schema.model import NOBODY, AccountId, account_number
+from sos.catalog.schema.results import Rejection
+from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied
-from sos.s3.refusals import Subject, s3_error_for
-from sos.s3.retries import parse_invocation
-from sos.s3.version_ids import parse_version_id, version_id, version_ids
+from sos.s3.protocol.retries import parse_invocation
+from sos.s3.protocol.version_ids import parse_version_id, version_id, version_ids
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from sos.catalog.model import BucketRecord, FormationRecord, VersionNumber
-    from sos.catalog.views import View
+    from sos.catalog.schema.model import BucketRecord, FormationRecord, VersionNumber
+    from sos.catalog.store.views import View
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
-    from sos.s3.operations import BucketOperation, CopySource
-    from sos.service.access import CatalogAccess
+    from sos.s3.routing.operations import BucketOperation, CopySource
     from sos.service.buckets import BucketService
+    from sos.service.catalog_client import CatalogAccess
     from sos.service.requests import Invocation
 
 

@@ -4,34 +4,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from sos.catalog.answers import Rejection, VersionPosition
-from sos.catalog.model import NULL_VERSION
-from sos.s3.admission import current_admission
-from sos.s3.display_names import with_display_names
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
-from sos.s3.listing import ListPosition, list_position, page_buckets, seal_token
-from sos.s3.listing_xml import (
+from sos.catalog.schema.model import NULL_VERSION
+from sos.catalog.schema.results import Rejection, VersionPosition
+from sos.s3.access.authorize import current_admission
+from sos.s3.documents.listing import ListPosition, list_position, page_buckets, seal_token
+from sos.s3.documents.listing_xml import (
     render_list_objects,
     render_list_objects_v2,
     render_list_versions,
 )
-from sos.s3.version_ids import parse_place_id, place_id
-from sos.s3.xml import render_list_buckets
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import rejected
+from sos.s3.protocol.display_names import with_display_names
+from sos.s3.protocol.version_ids import parse_place_id, place_id
+from sos.s3.protocol.xml import render_list_buckets
 
 if TYPE_CHECKING:
-    from sos.catalog.answers import KeyPage, VersionPage
+    from sos.catalog.schema.results import KeyPage, VersionPage
+    from sos.s3.documents.listing import ListParameters
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster, OwnerCheck
-    from sos.s3.listing import ListParameters
-    from sos.s3.operations import (
+    from sos.s3.routing.operations import (
         BucketOperation,
         ListBuckets,
         ListObjects,
         ListObjectsV2,
         ListObjectVersions,
     )
-    from sos.s3.target import S3Settings
+    from sos.s3.routing.target import S3Settings
     from sos.service.buckets import BucketService
 
 

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from sos.catalog.answers import Done, PartFault, PartRefused, Rejection, UploadCreated
-from sos.catalog.model import ALWAYS, Stored
-from sos.catalog.rules.upload import part_refusal, whole_algorithm
-from sos.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
-from sos.s3.admission import current_admission
-from sos.s3.body import Upload, read_document
-from sos.s3.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
-from sos.s3.display_names import with_display_names
+from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
+from sos.catalog.rules.multipart import part_refusal, whole_algorithm
+from sos.catalog.schema.model import ALWAYS, Stored
+from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
+from sos.s3.access.authorize import current_admission
+from sos.s3.documents.lifecycle import abort_headers, expiration_headers
+from sos.s3.documents.multipart_xml import (
+    parse_complete,
+    render_complete,
+    render_copy_part,
+    render_initiate,
+    render_list_parts,
+    render_list_uploads,
+)
+from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import (
     EntityTooSmall,
     InvalidArgument,
@@ -21,17 +28,10 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import invocation_if
-from sos.s3.lifecycle import abort_headers, expiration_headers
-from sos.s3.multipart_xml import (
-    parse_complete,
-    render_complete,
-    render_copy_part,
-    render_initiate,
-    render_list_parts,
-    render_list_uploads,
-)
-from sos.s3.refusals import Subject, s3_error_for
-from sos.s3.target import object_url
+from sos.s3.protocol.body import Upload, read_document
+from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
+from sos.s3.protocol.display_names import with_display_names
+from sos.s3.routing.target import object_url
 from sos.service.requests import (
     CompleteRequest,
     CreateUploadRequest,
@@ -41,14 +41,14 @@ from sos.service.requests import (
 )
 
 if TYPE_CHECKING:
-    from sos.catalog.answers import Result
-    from sos.catalog.commands import ListedPart
-    from sos.catalog.model import UploadRecord
+    from sos.catalog.schema.commands import ListedPart
+    from sos.catalog.schema.model import UploadRecord
+    from sos.catalog.schema.results import Result
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster, OwnerCheck
-    from sos.s3.intake import Intake
-    from sos.s3.operations import (
+    from sos.s3.http.upload_admission import Intake
+    from sos.s3.routing.operations import (
         AbortMultipartUpload,
         CompleteMultipartUpload,
         CreateMultipartUpload,
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
         UploadPart,
         UploadPartCopy,
     )
-    from sos.s3.target import S3Settings
+    from sos.s3.routing.target import S3Settings
     from sos.service.multipart import UploadService
 
 

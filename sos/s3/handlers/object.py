@@ -5,39 +5,47 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.answers import Deleted, DeletedMany, Done, Rejection
-from sos.catalog.model import ALWAYS, STANDARD_CLASS, ObjectLock, Stored, StoredHeaders
-from sos.errors import Corruption
-from sos.s3.admission import current_admission
-from sos.s3.attributes import render_attributes
-from sos.s3.body import Upload, read_document
-from sos.s3.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header, checksum_headers
-from sos.s3.conditional import Full, NotModified, evaluate_read
-from sos.s3.dates import format_http_date
+from sos.base.errors import Corruption
+from sos.catalog.schema.model import ALWAYS, STANDARD_CLASS, ObjectLock, Stored, StoredHeaders
+from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
+from sos.s3.access.authorize import current_admission
+from sos.s3.access.policy_context import context_of_tags
+from sos.s3.documents.attributes import render_attributes
+from sos.s3.documents.lifecycle import expiration_headers
+from sos.s3.documents.object_lock import lock_headers
+from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging, render_tagging
+from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument, MethodNotAllowed, NoSuchKey
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import invocation_if, rejected
-from sos.s3.lifecycle import expiration_headers
-from sos.s3.locks import lock_headers
-from sos.s3.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
-from sos.s3.policy_context import context_of_tags
-from sos.s3.refusals import Subject, s3_error_for
-from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging, render_tagging
-from sos.s3.turns import Turns
-from sos.s3.xml import parse_delete, render_copy_result, render_delete_result
+from sos.s3.http.cooperative import Turns
+from sos.s3.protocol.body import Upload, read_document
+from sos.s3.protocol.checksums import (
+    COMPOSITE,
+    FULL_OBJECT,
+    TYPE_HEADER,
+    checksum_header,
+    checksum_headers,
+)
+from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
+from sos.s3.protocol.dates import format_http_date
+from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
+from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
 from sos.service.conflicts import conflict_attempts
 from sos.service.requests import CopyRequest, PutRequest, Target
 
 if TYPE_CHECKING:
-    from sos.catalog.answers import Result
-    from sos.catalog.commands import DeleteEntry
-    from sos.catalog.model import ObjectRecord, VersionNumber
-    from sos.clock import Clock
+    from sos.base.clock import Clock
+    from sos.catalog.schema.commands import DeleteEntry
+    from sos.catalog.schema.model import ObjectRecord, VersionNumber
+    from sos.catalog.schema.results import Result
+    from sos.s3.documents.tagging import Tags
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster, OwnerCheck
-    from sos.s3.intake import Intake
-    from sos.s3.operations import (
+    from sos.s3.http.upload_admission import Intake
+    from sos.s3.protocol.xml import DeleteRequest
+    from sos.s3.routing.operations import (
         CopyObject,
         DeleteObject,
         DeleteObjects,
@@ -51,8 +59,6 @@ if TYPE_CHECKING:
         ReadOperation,
         VersionOperation,
     )
-    from sos.s3.tagging import Tags
-    from sos.s3.xml import DeleteRequest
     from sos.service.objects import ObjectService
     from sos.service.requests import Found
 

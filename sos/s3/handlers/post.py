@@ -5,11 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
-from sos.catalog.answers import Rejection
-from sos.catalog.model import AccessKeyId, Stored
-from sos.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
-from sos.s3.body import read_piece
-from sos.s3.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
+from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
+from sos.catalog.schema.model import AccessKeyId, Stored
+from sos.catalog.schema.results import Rejection
+from sos.s3.access.policy_context import FORM
+from sos.s3.auth.authenticate import ANONYMOUS_KEY
+from sos.s3.auth.form_signature import claimed_access_key, parse_form_claim, verify_form
+from sos.s3.auth.post_policy import check_policy, expand_file_name, parse_policy
+from sos.s3.auth.sigv4 import UNSIGNED, SigningKeys
+from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
+from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
+from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import (
     EntityTooLarge,
     EntityTooSmall,
@@ -20,37 +26,31 @@ from sos.s3.errors import (
     NoSuchBucket,
 )
 from sos.s3.exchange import XML, Response
-from sos.s3.form import FormParser, parse_boundary
-from sos.s3.form_signature import claimed_access_key, parse_form_claim, verify_form
-from sos.s3.gate import ANONYMOUS_KEY
-from sos.s3.head import check_header
-from sos.s3.locks import LOCK_HEADERS, parse_lock_headers
-from sos.s3.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
-from sos.s3.object_parsing import check_stored
-from sos.s3.operations import PostObject
-from sos.s3.policy_context import FORM
-from sos.s3.post_policy import check_policy, expand_file_name, parse_policy
-from sos.s3.refusals import Subject, s3_error_for
-from sos.s3.refused_headers import refuse_headers
-from sos.s3.sigv4 import UNSIGNED, SigningKeys
-from sos.s3.tagging import OBJECT_TAGS_MAX, parse_tagging
-from sos.s3.target import is_bucket_name, object_url
-from sos.s3.xml import DECLARATION, element
+from sos.s3.http.head import check_header
+from sos.s3.protocol.body import read_piece
+from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
+from sos.s3.protocol.form import FormParser, parse_boundary
+from sos.s3.protocol.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
+from sos.s3.protocol.xml import DECLARATION, element
+from sos.s3.routing.object_parsing import check_stored
+from sos.s3.routing.operations import PostObject
+from sos.s3.routing.target import is_bucket_name, object_url
+from sos.s3.routing.unsupported_headers import refuse_headers
 from sos.service.requests import PutRequest, Target, UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 
-    from sos.catalog.model import AccessKeyRecord, StoredHeaders
-    from sos.clock import Clock
-    from sos.s3.admissions import Admissions
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import AccessKeyRecord, StoredHeaders
+    from sos.s3.access.authorizer import Admissions
+    from sos.s3.auth.authenticate import Gate
+    from sos.s3.auth.post_policy import PostPolicy
     from sos.s3.exchange import Client, RawBody
-    from sos.s3.gate import Gate
     from sos.s3.handlers.common import Cluster
-    from sos.s3.head import RequestHead
-    from sos.s3.post_policy import PostPolicy
-    from sos.s3.target import S3Settings
-    from sos.s3.target import Target as RequestTarget
+    from sos.s3.http.head import RequestHead
+    from sos.s3.routing.target import S3Settings
+    from sos.s3.routing.target import Target as RequestTarget
     from sos.service.objects import ObjectService
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from sos.catalog.answers import Rejection
-from sos.s3.refusals import Subject, s3_error_for
+from sos.catalog.schema.results import Rejection
+from sos.s3.error_map import Subject, s3_error_for
 from sos.service.requests import Target
 
 if TYPE_CHECKING:
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import Cluster
-    from sos.s3.operations import VersionOperation
+    from sos.s3.routing.operations import VersionOperation
     from sos.service.objects import ObjectService
     from sos.service.requests import Found
 

@@ -1,0 +1,239 @@
+"""Small blobs from one holder in one answer: a request, a thread job and a turn of syncs each would cost more than the bytes.
+
+What a holder cannot give, and what it does not know how to (an older version), is left out: then it is asked for alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Final, NamedTuple
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.limits import (
+    KIB,
+    PEER_DEAD_S,
+    RESYNC_BATCH_BLOBS,
+    RESYNC_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOBS,
+)
+from sos.base.telemetry import log
+from sos.blob.rate_limit import Lull, Pace, any_moment, at_once
+from sos.blob.reader import least_busy
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.connection import deadline
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.server import PeerServer, one_piece, receive_ids, split_ids
+from sos.blob.store.batch import SmallBlob
+from sos.blob.store.buffers import block_buffer
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.format import BLOB_ID_BYTES, Buffer
+from sos.catalog.schema.model import BlobId, NodeId
+
+ROUTE: Final = "/small"
+_LACKING_ROUTE: Final = "/lacking"
+# A piece wakes both gateways, which costs more than the bytes of a blob; clients have a turn after each.
+_PIECE_BYTES: Final = 512 * KIB
+
+
+class WantedBlob(NamedTuple):
+    """A blob as the catalog describes it."""
+
+    blob_id: BlobId
+    size_bytes: int
+    crc64: bytes
+
+
+class BundleServer:
+    """Gives bundles of this node's replicas. Route ``POST /small``: ids, one after the other.
+
+    The answer has for each blob that is here its id, then its bytes; who asks knows how many. No piece ends inside a blob.
+    ``POST /lacking`` takes ids, too, and answers with those of which there is no file here, good or bad.
+    """
+
+    def __init__(self, files: BlobFiles, *, pace: Pace = at_once, lull: Lull = any_moment) -> None:
+        self._files = files
+        self._pace = pace
+        self._lull = lull
+
+    def serve(self, server: PeerServer) -> None:
+        server.add_route("POST", ROUTE, partial(self._bundle, server))
+        server.add_route("POST", _LACKING_ROUTE, self._lacking)
+
+    async def _lacking(self, exchange: PeerExchange) -> None:
+        received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
+        if received is None:
+            return
+        lacking = b"".join(await self._files.without_trace(split_ids(received)))
+        await exchange.answer_body(one_piece(lacking))
+
+    async def _bundle(self, server: PeerServer, exchange: PeerExchange) -> None:
+        received = await receive_ids(exchange, RESYNC_BUNDLE_BLOBS)
+        if received is None:
+            return
+        asked = split_ids(received)
+        await self._lull()
+        found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
+        given = {blob.blob_id for blob in found}
+        for blob_id in asked:
+            # Another holder may be asked next: this is the read that finds it.
+            if blob_id not in given:
+                await server.look_at(blob_id)
+        async with aclosing(self._pieces(found)) as pieces:
+            await exchange.answer_body(pieces)
+
+    async def _pieces(self, found: Sequence[SmallBlob]) -> AsyncGenerator[tuple[Buffer, int], None]:
+        for blobs in _by_piece(found):
+            piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
+            await self._pace(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
+            await self._lull()
+            yield piece, crc64nvme(piece)
+            # A socket takes the whole bundle, and clients would wait for all of it.
+            await asyncio.sleep(0)
+
+
+def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
+    blobs: list[SmallBlob] = []
+    size_bytes = 0
+    for blob in found:
+        if size_bytes + len(blob.data) > _PIECE_BYTES:
+            yield blobs
+            blobs, size_bytes = [], 0
+        blobs.append(blob)
+        size_bytes += len(blob.data)
+    if blobs:
+        yield blobs
+
+
+def _joined(parts: Sequence[Buffer]) -> memoryview:
+    """As ``b"".join``, in memory that is used again."""
+    joined, position = block_buffer(sum(map(len, parts))), 0
+    for part in parts:
+        joined[position : position + len(part)] = part
+        position += len(part)
+    return joined
+
+
+class BundleReader:
+    """Brings bundles to this disk."""
+
+    def __init__(self, files: BlobFiles, peers: PeerClient, *, self_id: NodeId) -> None:
+        self._files = files
+        self._peers = peers
+        self._self_id = self_id
+        self._asked: Counter[NodeId] = Counter()  # bundles under way
+
+    def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
+        """Those of ``holders`` that may be asked."""
+        return tuple(
+            holder
+            for holder in holders
+            if holder.node != self._self_id and not self._peers.is_suspect(holder.node)
+        )
+
+    async def nowhere(
+        self, members: Sequence[PeerAddress], blob_ids: Sequence[BlobId]
+    ) -> frozenset[BlobId]:
+        """Those of which there is no file, good or bad, here or at any of ``members`` that is up; none if one does not say."""
+        left = frozenset(await self._files.without_trace(blob_ids))
+        for member in members:
+            if left and member.node != self._self_id and not self._peers.is_down(member):
+                try:
+                    left &= await self._lacking_at(member, left)
+                except (Unavailable, Corruption):
+                    return frozenset()
+        return left
+
+    async def _lacking_at(self, member: PeerAddress, asked: frozenset[BlobId]) -> frozenset[BlobId]:
+        """Raises: Unavailable, Corruption."""
+        question = b"".join(sorted(asked))
+        async with (
+            deadline(PEER_DEAD_S),  # nothing is pulled meanwhile, and the leader hears no word
+            self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
+            aclosing(answer.body()) as body,
+        ):
+            received = bytearray()
+            async for piece, _ in body:
+                received += piece
+                if not piece or len(received) > len(question):
+                    raise Corruption("not a list of blobs that were asked for")
+            return frozenset(split_ids(received))
+
+    async def pull(
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], *, pace: Pace = at_once
+    ) -> frozenset[BlobId]:
+        """Those of ``wanted`` that were copied from one of ``sources``: each verified, and durable when this returns.
+
+        What is left out is here already, or begun, or must be asked for alone. ``pace``: waited for with what is asked for.
+
+        Raises: FatalStop.
+        """
+        blob_ids = [one.blob_id for one in wanted]
+        async with self._files.copying(blob_ids):
+            new = set(await self._files.not_begun(blob_ids))
+            by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
+            if not by_id:
+                return frozenset()
+            await pace(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
+            # One of them may have died since they were chosen.
+            return await self._copy(self.sources(sources) or sources, by_id)
+
+    async def _copy(
+        self, sources: Sequence[PeerAddress], by_id: dict[BlobId, WantedBlob]
+    ) -> frozenset[BlobId]:
+        received: list[SmallBlob] = []
+        source = least_busy(sources, self._asked, next(iter(by_id)))[0]
+        self._asked[source.node] += 1
+        try:
+            await self._receive(source, by_id, received)
+        except (Unavailable, Corruption) as error:
+            log.info("resync.bundle.broken", peer=source.node, why=str(error))
+        finally:
+            self._asked[source.node] -= 1
+            # What came need not come again, also if this is cancelled because the leader that asked has died.
+            stored = await self._store(received)
+        return stored
+
+    async def _store(self, received: Sequence[SmallBlob]) -> frozenset[BlobId]:
+        if not received:
+            return frozenset()
+        try:
+            await self._files.store_small(received)
+        except (Unavailable, DiskFull) as error:
+            log.info("resync.bundle.unstored", blobs=len(received), why=str(error))
+            return frozenset()
+        return frozenset(blob.blob_id for blob in received)
+
+    async def _receive(
+        self, source: PeerAddress, wanted: dict[BlobId, WantedBlob], received: list[SmallBlob]
+    ) -> None:
+        """Raises: Unavailable, Corruption."""
+        async with (
+            self._peers.call(source, "POST", ROUTE, body=b"".join(wanted)) as answer,
+            aclosing(answer.body()) as body,
+        ):
+            async for piece, _ in body:
+                for blob in _blobs_of(piece, wanted):
+                    received.append(blob)  # noqa: PERF402 - those before a bad one stay
+
+
+def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[SmallBlob]:
+    """Each compared with the catalog, and taken off ``wanted``. Raises: Corruption."""
+    if not piece:  # such ones could go on for ever
+        raise Corruption("a piece without a blob")
+    while piece:
+        blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
+        one = wanted.pop(blob_id, None)
+        if one is None:
+            raise Corruption(f"blob {blob_id.hex()} was not asked for")
+        data, piece = piece[: one.size_bytes], piece[one.size_bytes :]
+        crc = crc64nvme(data)
+        if (len(data), crc.to_bytes(8, "big")) != (one.size_bytes, one.crc64):
+            raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
+        yield SmallBlob(blob_id=blob_id, data=data, crc=crc)

@@ -1,0 +1,64 @@
+"""The body of a request or an answer on the blob port, as it arrives: the same frames and checks for both ends."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import Final
+
+from sos.base.checksum import combine_crc64nvme
+from sos.base.limits import PEER_CONNECT_S_MAX
+from sos.blob.rpc.connection import Connection, data_of, deadline
+from sos.blob.rpc.errors import Damaged
+from sos.blob.rpc.messages import Frame, WireError, decode_end
+
+_WHY_BYTES_MAX: Final = 40  # the name of an error
+
+
+class IncomingBody:
+    """Reads the frames of one body to its authentic end."""
+
+    def __init__(self, connection: Connection, *, expected: bool, voidable: bool) -> None:
+        """``expected``: whether the head announced one. ``voidable``: an answer's, whose sender may find its copy bad."""
+        self._connection = connection
+        self._voidable = voidable
+        self.is_complete = not expected
+
+    async def pieces(self) -> AsyncGenerator[tuple[memoryview, int], None]:
+        """Pieces with their CRC64NVME, each found right, to the authentic end.
+
+        Raises: WireError, PeerUnreachable (silent or gone), Damaged (the sender declared the body void).
+        """
+        size_bytes, crc64 = 0, 0
+        while not self.is_complete:
+            kind, payload = await self._connection.read_while_moving()
+            match kind:
+                case Frame.DATA:
+                    data, crc = data_of(payload)
+                    crc64 = combine_crc64nvme(crc64, crc, len(data)) if size_bytes else crc
+                    size_bytes += len(data)
+                    yield data, crc
+                    del data, payload  # the next piece may be long in coming
+                case Frame.END:
+                    end = decode_end(self._connection.open_seal(kind, payload))
+                    if end != (size_bytes, crc64):
+                        raise WireError("the body is not the one that was sent")
+                    self.is_complete = True
+                case Frame.ABORT if self._voidable:
+                    self.is_complete = True
+                    why = bytes(payload[:_WHY_BYTES_MAX]).decode("ascii", "replace")
+                    raise Damaged(f"the peer broke off its answer: {why}")
+                case _:
+                    raise WireError(f"unexpected frame {kind.name}")
+
+    async def discard(self, bytes_max: int) -> None:
+        """Read on without a look at the bytes, to the end of the body or of ``bytes_max``.
+
+        Raises: WireError, PeerUnreachable.
+        """
+        while not self.is_complete and bytes_max > 0:
+            async with deadline(PEER_CONNECT_S_MAX):
+                kind, payload = await self._connection.read_frame()
+            bytes_max -= len(payload)
+            if kind is Frame.END:
+                self._connection.open_seal(kind, payload)
+            self.is_complete = kind is not Frame.DATA

@@ -1,0 +1,78 @@
+"""Keeps a blob at its holders for as long as a slow reader takes (protocols.md 4.6).
+
+An open file outlives its name, so a stream from one source needs no pin. It needs one when it has to go on from
+another holder, where the file of a blob that was forgotten meanwhile may be gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from sos.base.errors import Corruption, Unavailable
+from sos.base.limits import UNLINK_DELAY_S
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.pins import PIN_S
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.model import BlobId, NodeId
+
+# A forgotten blob's file stays for UNLINK_DELAY_S anyway: most reads have ended before any pin is needed.
+PIN_AFTER_S: Final = 5.0
+RENEW_S: Final = 5.0
+
+assert PIN_AFTER_S < UNLINK_DELAY_S
+assert RENEW_S * 2 < PIN_S
+
+
+class Pinning:
+    """Pins of one stream, from ``PIN_AFTER_S`` after its start until ``stop``.
+
+    Each holder is asked by itself, and again whatever it answered: one that hangs would cost the others their pins.
+    """
+
+    def __init__(
+        self,
+        files: BlobFiles,
+        peers: PeerClient,
+        *,
+        self_id: NodeId,
+        copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]],
+    ) -> None:
+        """``copies``: blobs that will be read, and who holds each."""
+        self._files = files
+        self._peers = peers
+        self._self_id = self_id
+        self._held_by: dict[PeerAddress, list[BlobId]] = {}
+        for blob_id, holders in copies:
+            for holder in holders:
+                self._held_by.setdefault(holder, []).append(blob_id)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._loop = asyncio.get_running_loop()
+        self._timer = self._loop.call_later(PIN_AFTER_S, self._begin)
+
+    def stop(self) -> None:
+        """Renew no more; the last pins expire by themselves."""
+        self._timer.cancel()
+        for task in self._tasks:
+            task.cancel()
+
+    def _begin(self) -> None:
+        self._tasks = [
+            self._loop.create_task(self._renew(holder, blob_ids))
+            for holder, blob_ids in self._held_by.items()
+        ]
+
+    async def _renew(self, holder: PeerAddress, blob_ids: list[BlobId]) -> None:
+        while True:
+            with suppress(Unavailable, Corruption, OSError):  # nor can the stream go on from there
+                await self._pin_at(holder, blob_ids)
+            await asyncio.sleep(RENEW_S)
+
+    async def _pin_at(self, holder: PeerAddress, blob_ids: list[BlobId]) -> None:
+        if holder.node == self._self_id:
+            await self._files.pin(blob_ids)
+        elif not self._peers.is_down(holder):
+            await self._peers.pin(holder, blob_ids)

@@ -1,0 +1,367 @@
+"""The blob port of a node: serves its replicas to the other members, and takes theirs.
+
+Routes (the targets of REQUEST frames)::
+
+    PUT    /blob/ID                    body: the blob; answers with length and checksum of what is durable here
+    GET    /blob/ID?start=N&stop=N     whole verified blocks that cover the byte range; NOT_HERE told apart from DAMAGED;
+                                       with copy=1 at the pace that this node's clients leave; with any=CRC64 also
+                                       from a copy in quarantine, as far as its blocks are sound
+    DELETE /blob/ID                    refused when this node's catalog names the blob
+    GET    /inventory?after=ID&limit=N ids in byte order, 16 bytes each; with comparison=TOKEN none as of before the
+                                       first question with that token, whichever gateway answers
+    POST   /pin                        body: ids; answers with those that are here, kept for 30 s
+    GET    /ping
+
+Others (snapshots) are added with ``add_route``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from operator import attrgetter
+from typing import Final
+
+from sos.base.checksum import crc64nvme
+from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
+from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
+from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
+from sos.base.telemetry import Seldom, log
+from sos.blob.rate_limit import Lull, Pace, any_moment, at_once
+from sos.blob.rpc.connection import Buffer, Connection, deadline
+from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
+from sos.blob.rpc.messages import Frame, Status, WireError, decode_request
+from sos.blob.store.buffers import held_bytes
+from sos.blob.store.corrupt_replicas import BadCopies
+from sos.blob.store.files import BlobFile, BlobFiles
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.net.connection_limits import giving_way, places
+
+__all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
+
+CONNECTIONS_MAX: Final = 1024
+STRANGERS_MAX: Final = 512  # connections in their handshake; each holds at most 8 KiB
+_STRANGERS_SHARE: Final = 4  # of the descriptors
+INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # one DATA frame
+# Between requests. A member that lost its power closes nothing; one that lives connects again.
+_SILENT_S_MAX: Final = 300.0
+_BEHIND_S: Final = 1.0
+
+
+Handler = Callable[[PeerExchange], Awaitable[None]]
+
+
+class PeerServer:
+    """Serves the blob port in one gateway process; siblings serve the same listening socket."""
+
+    def __init__(
+        self,
+        files: BlobFiles,
+        identity: PeerIdentity,
+        *,
+        is_named: Callable[[BlobId], bool],
+        on_lost: Callable[[BlobId], None],
+        admit: Admit = lambda _: None,
+        pace: Pace = at_once,
+        lull: Lull = any_moment,
+        held_bytes_max: int = GIB,
+        ids: IdSource | None = None,
+        clock: Clock | None = None,
+    ) -> None:
+        """``is_named``: whether this node's catalog names a blob. ``on_lost``: a copy of ours is missing, or went to quarantine.
+
+        ``admit``: the reason to refuse a proven member (an incarnation that a committed list removed), or ``None``.
+        ``pace``, ``lull``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
+        replicas are refused while the disk is behind.
+        """
+        self._held_bytes_max = held_bytes_max
+        self._pace = pace
+        self._lull = lull
+        self._files = files
+        self._identity = identity
+        self._is_named = is_named
+        self._on_lost = on_lost
+        self._bad_copies = BadCopies(files, on_lost)
+        self._admit = admit
+        self._ids = ids or SystemIds()
+        self._seldom = Seldom(clock or SystemClock())
+        self._server: asyncio.Server | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._strangers: dict[Connection, None] = {}  # oldest first
+        self._routes: list[tuple[str, str, Handler]] = []
+        self.add_route("PUT", "/blob/", self._put)
+        self.add_route("GET", "/blob/", self._get)
+        self.add_route("DELETE", "/blob/", self._delete)
+        self.add_route("GET", "/inventory", self._inventory)
+        self.add_route("POST", "/pin", self._pin)
+        self.add_route("GET", "/ping", self._ping)
+
+    def add_route(self, method: str, prefix: str, handler: Handler) -> None:
+        """Serve requests of ``method`` whose path starts with ``prefix``; the longest match counts."""
+        self._routes.append((method, prefix, handler))
+        self._routes.sort(key=lambda route: -len(route[1]))
+
+    async def look_at(self, blob_id: BlobId) -> None:
+        """A small replica could not be given with others: if it is missing or bad, that is told as after a read of it alone.
+
+        Raises: Unavailable: this node's catalog cannot be read.
+        """
+        try:
+            (await self._files.open(blob_id, from_disk=True)).close()
+        except FileNotFoundError:
+            if self._is_named(blob_id):
+                self._on_lost(blob_id)
+        except Corruption:
+            self._bad_copies.report(blob_id)
+        except Unavailable:
+            return  # says nothing of its bytes
+
+    async def start(self, listener: socket.socket) -> None:
+        """Serve connections of ``listener``, which the supervisor opened and keeps."""
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(
+            self._connected, sock=listener, backlog=LISTEN_BACKLOG
+        )
+
+    async def close(self) -> None:
+        """Stop listening, end all exchanges; bodies under way are dropped."""
+        if self._server is not None:
+            self._server.close()
+        await self._bad_copies.close()
+        tasks = tuple(self._tasks)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    def _connected(self) -> Connection:
+        connection = Connection(takes_uploads=True)
+        task = asyncio.ensure_future(self._serve(connection))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return connection
+
+    async def _serve(self, connection: Connection) -> None:
+        reason_is_sent = False
+        try:
+            sender = await self._handshake(connection)
+            while sender is not None:
+                await self._exchange(connection, sender)
+        except (WireError, PeerRefused) as error:
+            remote = connection.remote
+            self._seldom.warning(
+                "blob.peer.refused", f"{remote} {error}", remote=remote, reason=str(error)
+            )
+            reason_is_sent = True
+        except (PeerUnreachable, FatalStop):
+            pass  # the peer went away; or this process is about to
+        except Exception:  # noqa: BLE001 - a worker loop: one connection's bug must not end the port
+            log.error("blob.peer.bug", exc_info=True)
+        finally:
+            if reason_is_sent:
+                connection.close()  # once it left
+            else:
+                connection.abort()
+
+    async def _handshake(self, connection: Connection) -> NodeId | None:
+        if len(self._tasks) - len(self._strangers) > CONNECTIONS_MAX:
+            return None
+        most = places(STRANGERS_MAX, share=_STRANGERS_SHARE) - 1
+        for stranger in giving_way(self._strangers, attrgetter("remote"), most=most):
+            del self._strangers[stranger]
+            stranger.abort()
+        self._strangers[connection] = None
+        try:
+            async with deadline(PEER_DEAD_S):
+                return await receive(connection, self._identity, self._admit, self._ids)
+        finally:
+            self._strangers.pop(connection, None)
+
+    async def _exchange(self, connection: Connection, sender: NodeId) -> None:
+        async with deadline(_SILENT_S_MAX):
+            _, content = await connection.read_sealed(Frame.REQUEST)
+        head = decode_request(content)
+        exchange = PeerExchange(connection, head, sender)
+        handler = self._handler(exchange)
+        try:
+            if handler is None:
+                await exchange.answer(Status.BAD_REQUEST, "no such route")
+            else:
+                await handler(exchange)
+        except DiskFull:
+            await _answer_if_open(exchange, Status.NO_SPACE, "disk full")
+        except Corruption as error:
+            await _answer_if_open(exchange, Status.DAMAGED, str(error))
+        except PeerUnreachable:
+            raise
+        except Unavailable as error:
+            await _answer_if_open(exchange, Status.UNAVAILABLE, str(error))
+        await exchange.drain_body()
+        if exchange.body_left:
+            raise WireError("too much body after the answer")
+
+    def _handler(self, exchange: PeerExchange) -> Handler | None:
+        for method, prefix, handler in self._routes:
+            if method == exchange.method and exchange.path.startswith(prefix):
+                return handler
+        return None
+
+    # --- routes -----------------------------------------------------------------------------------
+    async def _ping(self, exchange: PeerExchange) -> None:
+        await exchange.answer(Status.OK)
+
+    async def _put(self, exchange: PeerExchange) -> None:
+        blob_id = _blob_id(exchange.path.removeprefix("/blob/"))
+        if blob_id is None:
+            await exchange.answer(Status.BAD_REQUEST, "not a blob id")
+            return
+        if self._files.is_behind(_BEHIND_S) and held_bytes() > self._held_bytes_max:
+            raise Unavailable("its disk is behind, and no memory is left to wait in")
+        exchange.accept()
+        async with self._files.create(blob_id) as sink:
+            async for data, crc in exchange.body():
+                await sink.write(data, crc)
+                del data
+            stored = await sink.commit()
+        crc64 = int.from_bytes(stored.crc64, "big")
+        await exchange.answer(Status.OK, size_bytes=stored.size_bytes, crc64=crc64)
+
+    async def _get(self, exchange: PeerExchange) -> None:
+        blob_id = _blob_id(exchange.path.removeprefix("/blob/"))
+        if blob_id is None:
+            await exchange.answer(Status.BAD_REQUEST, "not a blob id")
+            return
+        try:
+            await self._send_blob(exchange, blob_id)
+        except FileNotFoundError:
+            await exchange.answer(Status.NOT_HERE)
+            # Else only who is listed is asked.
+            if "any" not in exchange.query and self._is_named(blob_id):
+                self._on_lost(blob_id)
+        except Corruption:
+            self._bad_copies.report(blob_id)
+            raise
+
+    async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
+        start = _number(exchange.query.get("start"), 0)
+        is_copy = "copy" in exchange.query
+        if is_copy:
+            await self._lull()
+        async with await self._open(
+            blob_id, start, exchange.query.get("any"), is_copy=is_copy
+        ) as file:
+            stop = _number(exchange.query.get("stop"), file.size_bytes)
+            if not 0 <= start <= stop <= file.size_bytes:
+                await exchange.answer(Status.BAD_REQUEST, "no such range")
+                return
+            first = start // BLOCK_BYTES
+            last = -(-stop // BLOCK_BYTES) if stop > start else first
+
+            async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
+                async with aclosing(file.read_blocks(first, last)) as blocks:
+                    index = first
+                    async for block in blocks:
+                        if is_copy:
+                            await self._pace(len(block))
+                            await self._lull()
+                        yield block, file.block_crc(index)
+                        index += 1
+
+            crc64 = int.from_bytes(file.crc64, "big")
+            async with aclosing(pieces()) as body:
+                await exchange.answer_body(body, size_bytes=file.size_bytes, crc64=crc64)
+
+    async def _open(
+        self, blob_id: BlobId, start: int, any_of: str | None, *, is_copy: bool
+    ) -> BlobFile:
+        if any_of is None:
+            return await self._files.open(blob_id, is_direct=is_copy)
+        try:
+            crc64 = bytes.fromhex(any_of)
+        except ValueError as error:
+            raise FileNotFoundError("no checksum, no copy") from error
+        return await self._files.open_any(blob_id, crc64=crc64, index=max(start, 0) // BLOCK_BYTES)
+
+    async def _delete(self, exchange: PeerExchange) -> None:
+        blob_id = _blob_id(exchange.path.removeprefix("/blob/"))
+        if blob_id is None:
+            await exchange.answer(Status.BAD_REQUEST, "not a blob id")
+        elif self._is_named(blob_id):
+            await exchange.answer(Status.REFUSED, "the catalog names this blob")
+        elif await self._files.drop(blob_id):
+            await exchange.answer(Status.OK)
+        else:
+            await exchange.answer(Status.REFUSED, "a reader pins this blob")
+
+    async def _inventory(self, exchange: PeerExchange) -> None:
+        after = _blob_id(exchange.query.get("after", ""))
+        limit = min(_number(exchange.query.get("limit"), INVENTORY_LIMIT_MAX), INVENTORY_LIMIT_MAX)
+        comparison = exchange.query.get("comparison", "")  # an older release names none
+        if limit <= 0 or (after is None and exchange.query.get("after")):
+            await exchange.answer(Status.BAD_REQUEST, "malformed inventory query")
+            return
+        page = b"".join(await self._files.inventory(after, limit, comparison=comparison))
+        await exchange.answer_body(one_piece(page))
+
+    async def _pin(self, exchange: PeerExchange) -> None:
+        exchange.accept()
+        joined = bytearray()
+        async for data, _ in exchange.body():
+            joined += data
+            if len(joined) > BLOCK_BYTES:
+                raise WireError("too many pins in one request")
+        ids = split_ids(joined)
+        await exchange.answer_body(one_piece(b"".join(await self._files.pin(ids))))
+
+
+async def _answer_if_open(exchange: PeerExchange, status: Status, text: str) -> None:
+    """Answer an error, unless a body went before it: that one already ended with ABORT."""
+    if not exchange.is_answered:
+        await exchange.answer(status, text)
+
+
+async def one_piece(data: bytes) -> AsyncIterator[tuple[Buffer, int]]:
+    """A short body, for ``PeerExchange.answer_body``."""
+    if data:
+        yield data, crc64nvme(data)
+
+
+async def receive_ids(exchange: PeerExchange, count_max: int) -> bytearray | None:
+    """The body of a request that is a list of blob ids; None: it was longer, and that is answered."""
+    exchange.accept()
+    received = bytearray()
+    async for piece, _ in exchange.body():
+        received += piece
+        if len(received) > count_max * BLOB_ID_BYTES:
+            await exchange.answer(Status.BAD_REQUEST, "too many ids")
+            return None
+    return received
+
+
+def split_ids(joined: bytes | bytearray) -> list[BlobId]:
+    """Ids from their concatenation. Raises: WireError."""
+    if len(joined) % BLOB_ID_BYTES:
+        raise WireError("malformed list of blob ids")
+    data = bytes(joined)
+    return [BlobId(data[i : i + BLOB_ID_BYTES]) for i in range(0, len(data), BLOB_ID_BYTES)]
+
+
+def _blob_id(text: str) -> BlobId | None:
+    if len(text) != 2 * BLOB_ID_BYTES:
+        return None
+    try:
+        return BlobId(bytes.fromhex(text))
+    except ValueError:
+        return None
+
+
+def _number(text: str | None, default: int) -> int:
+    """A decimal query value; -1, which no query takes, for anything else."""
+    if text is None:
+        return default
+    return int(text) if text.isdecimal() and text.isascii() and len(text) < 20 else -1

@@ -1,0 +1,358 @@
+"""One blob on its way to the disk: pieces in, a durable file out, or nothing at all."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from types import TracebackType
+from typing import Final, Protocol, Self, runtime_checkable
+
+from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
+from sos.base.failpoints import hit
+from sos.base.limits import BLOCK_BYTES, MIB
+from sos.blob.rate_limit import Pace
+from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
+from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
+from sos.blob.store.layout import blob_directory, blob_path
+from sos.blob.store.partial import BegunCopies, DamagedCopy, copy_name
+from sos.catalog.schema.model import BlobId
+from sos.host.disk import Disk, File
+
+FLUSH_BYTES: Final = 1 * MIB  # smaller bodies are written, synced and renamed in one thread job
+QUEUED_BYTES_MAX: Final = 4 * MIB  # beyond that ``write`` waits for the disk
+# Held by all bodies: from here on each writes what it has. Else many would hold less than FLUSH_BYTES each, and wait for
+# memory: on the smallest machine from 16 MiB on (``room.py``).
+_SCARCE_BYTES: Final = 8 * MIB
+# A copy syncs each block, or the next sync of a client's write has to empty the disk's cache of it. Once the disk has not
+# kept up, so much goes without (docs/decisions/0101).
+_UNSYNCED_BYTES: Final = 64 * MIB
+# A block that is here costs that part of the turns of one that is copied.
+_READ_AGAIN_SHARE: Final = 32
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredBlob:
+    """A blob that is durable on this disk. ``crc64``: CRC64NVME of the whole, raw."""
+
+    blob_id: BlobId
+    size_bytes: int
+    crc64: bytes
+
+
+@runtime_checkable
+class DirectDisk(Protocol):
+    """A disk that can write past the page cache.
+
+    A large body costs 0.15 instead of 0.5 to 2.9 s of CPU a GiB that way (three replicas of everything push each other out of
+    the cache, and its pages must be found, copied to and written back), and its pace is even: 12 writers of 16 MiB kept
+    1,100 MiB/s where the cache fell to 160.
+    """
+
+    def open_direct(self, path: str) -> File | None:
+        """``None``: this file system cannot."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Spool:
+    """What the sinks of one process share."""
+
+    disk: Disk
+    directory: str
+    temporary_directory: str
+    threads: DiskThreads
+    new_name: Callable[[], str]
+    check_space: Callable[[BlobId | None], None]  # for a copy of that one; raises DiskFull
+    begun: BegunCopies
+    undiscarded: deque[str] = field(default_factory=deque)
+
+    def discard(self, path: str) -> None:
+        """Unlink a temporary file, in any thread; one that stays is kept in ``undiscarded``."""
+        try:
+            self.disk.unlink(path)
+        except FileNotFoundError:
+            return
+        except OSError:
+            self.undiscarded.append(path)
+
+
+class BlobSink:
+    """Writes one blob. Use as ``async with``: leaving before ``commit`` removes everything, also after an error.
+
+    Of a copy (``is_copy``) that ends early for want of a source, what was written is kept for ``go_on``.
+
+    Not for use by two tasks at once. Pieces are kept by reference until written: do not change a buffer after ``write``.
+    """
+
+    unsent_bytes: Final = 0  # ``lane.Target``: nothing here waits for another node
+
+    def __init__(self, spool: Spool, blob_id: BlobId, *, is_copy: bool = False) -> None:
+        self._spool = spool
+        self._blob_id = blob_id
+        self._is_copy = is_copy
+        self._checksums = BlockChecksums()
+        self._queued: list[Buffer] = []
+        self._queued_bytes = 0
+        self._syncs_from = FLUSH_BYTES  # the size from which a copy's writes are synced
+        self._job: asyncio.Future[None] | None = None
+        self._error: BaseException | None = None
+        # Used by one thread job at a time:
+        self._file: File | None = None
+        self._direct: File | None = None
+        self._temporary = ""
+        self._offset = 0
+        self._kept = False
+
+    @property
+    def size_bytes(self) -> int:
+        """Bytes taken so far."""
+        return self._checksums.size_bytes
+
+    @property
+    def crc64(self) -> bytes:
+        """CRC64NVME of the bytes taken so far, raw."""
+        return self._checksums.crc64.to_bytes(8, "big")
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if not self._kept:
+            ended_early = isinstance(error, asyncio.CancelledError | Unavailable)
+            await self.abort(keeps=self._is_copy and ended_early)
+
+    async def go_on(self, size_bytes: int, pace: Pace) -> int:
+        """Begin with what an earlier copy of the blob, of ``size_bytes``, left here; how many bytes: all, or whole blocks.
+
+        They are read again, but against nothing: compare ``crc64`` before ``commit``. Raises: DamagedCopy, Unavailable.
+        """
+        await self._in_thread(self._take_begun)
+        if self._file is None:
+            return 0
+        found = self._file.size()
+        kept = size_bytes if found >= size_bytes else found - found % BLOCK_BYTES
+        for index in range(block_count(kept)):
+            count = block_size(kept, index)
+            await self._in_thread(partial(self._read_again, count))
+            await pace(count // _READ_AGAIN_SHARE)
+        return kept
+
+    async def write(self, data: Buffer, crc: int | None = None) -> None:
+        """Take the next piece; returns while the disk still works, waits only when ``QUEUED_BYTES_MAX`` are behind.
+
+        ``crc``: CRC64NVME of ``data`` if known, so that it need not be read again. Raises: DiskFull, FatalStop, Unavailable.
+        """
+        self._checksums.update(data, crc)
+        self._queued.append(data)
+        self._queued_bytes += len(data)
+        if self._queued_bytes >= FLUSH_BYTES or held_bytes() > _SCARCE_BYTES:
+            self._start_flush()
+        while self._queued_bytes > QUEUED_BYTES_MAX:
+            self._syncs_from = self.size_bytes + _UNSYNCED_BYTES
+            assert self._job is not None
+            await asyncio.wait((self._job,))
+            self._start_flush()
+        if self._error is not None:
+            raise self._error
+
+    async def commit(self) -> StoredBlob:
+        """Close the blob; when this returns it survives power loss.
+
+        Order: write, fsync(file), rename, fsync(directory). Raises: as ``write``; nothing counts as stored then.
+        """
+        await self._wait_for_job()
+        if self._error is not None:
+            raise self._error
+        pieces, self._queued, self._queued_bytes = self._queued, [], 0
+        await self._in_thread(lambda: self._write_and_seal(pieces))
+        self._kept = True
+        return StoredBlob(
+            blob_id=self._blob_id,
+            size_bytes=self._checksums.size_bytes,
+            crc64=self.crc64,
+        )
+
+    async def _in_thread(self, work: Callable[[], None]) -> None:
+        """A cancelled caller leaves the thread running; ``abort`` waits for it."""
+        self._job = self._spool.threads.submit(work)
+        await asyncio.shield(self._job)
+        self._job = None
+
+    async def abort(self, *, keeps: bool = False) -> None:
+        """Remove what is half written. ``keeps``: except for ``go_on``.
+
+        A file that has its name is whole, and stays: a comparison may have counted it by now. Else it is an orphan for the sweep.
+        """
+        self._queued, self._queued_bytes = [], 0
+        removal = asyncio.ensure_future(self._abort(keeps=keeps))
+        try:
+            await asyncio.shield(removal)
+        except asyncio.CancelledError:
+            await removal  # the file must go even if the caller is cancelled twice
+            raise
+
+    async def _abort(self, *, keeps: bool) -> None:
+        await self._wait_for_job()
+        if self._file is not None or self._temporary:
+            await self._spool.threads.submit(self._remove, keeps=keeps)
+
+    async def _wait_for_job(self) -> None:
+        """Until no thread works on this sink; an error of it is kept in ``_error``."""
+        while (job := self._job) is not None:
+            await asyncio.wait((job,))
+            if self._job is job:
+                self._reap()
+
+    def _start_flush(self) -> None:
+        """Hand all queued pieces to a thread, unless one is at work: order on disk follows order of arrival."""
+        if self._job is not None:
+            if not self._job.done():
+                return
+            self._reap()
+        pieces, self._queued, self._queued_bytes = self._queued, [], 0
+        if self._error is None and pieces:
+            syncs = self._is_copy and self.size_bytes >= self._syncs_from
+            self._job = self._spool.threads.submit(self._write_pieces, pieces, syncs=syncs)
+            self._job.add_done_callback(self._go_on)
+
+    def _go_on(self, job: asyncio.Future[None]) -> None:
+        """Write what came meanwhile, if the next piece waits until there is memory for it."""
+        if job is self._job and self._queued and held_bytes() > _SCARCE_BYTES:
+            self._start_flush()
+
+    def _reap(self) -> None:
+        assert self._job is not None
+        if self._error is None:
+            self._error = self._job.exception()
+        self._job = None
+
+    # --- in a thread ------------------------------------------------------------------------------
+    def _take_begun(self) -> None:
+        spool, temporary = self._spool, self._new_temporary()
+        if not spool.begun.take(self._blob_id, temporary):
+            return
+        self._temporary = temporary
+        try:
+            self._file = spool.disk.open(temporary, writable=True)
+            self._open_direct()
+        except OSError as error:
+            raise _begun_error(error, temporary) from error
+
+    def _read_again(self, count: int) -> None:
+        """The next ``count`` bytes of what was there, as the disk has it: after a failed sync memory may still show what was lost."""
+        assert self._file is not None
+        self._file.drop_cache()
+        try:
+            self._checksums.update(self._file.pread(count, self._offset))
+        except OSError as error:
+            raise _begun_error(error, self._temporary) from error
+        self._offset += count
+
+    def _new_temporary(self) -> str:
+        spool, name = self._spool, self._spool.new_name()
+        if self._is_copy:
+            name = copy_name(name, self._blob_id)
+        return f"{spool.temporary_directory}/{name}"
+
+    def _open_direct(self) -> None:
+        if isinstance(self._spool.disk, DirectDisk):
+            self._direct = self._spool.disk.open_direct(self._temporary)
+
+    def _write_pieces(self, pieces: list[Buffer], *, syncs: bool) -> None:
+        try:
+            self._append(pieces, is_whole=False)
+            if syncs:
+                assert self._file is not None
+                self._file.fdatasync()
+        except OSError as error:
+            raise write_error(error, self._temporary or self._spool.temporary_directory) from error
+
+    def _append(self, pieces: list[Buffer], *, is_whole: bool) -> None:
+        spool = self._spool
+        spool.check_space(self._blob_id if self._is_copy else None)
+        if self._file is None:
+            self._temporary = self._new_temporary()
+            self._file = spool.disk.create(self._temporary)
+            hit("put.spool.created")
+            # A body that fits into one block stays in the page cache: it is small and likely to be read soon.
+            if not is_whole:
+                self._open_direct()
+        for piece in pieces:
+            if self._direct is not None and self._offset % PAGE_BYTES == 0 and is_aligned(piece):
+                self._write_direct(self._direct, piece)
+            else:
+                self._file.pwrite(piece, self._offset)
+            self._offset += len(piece)
+
+    def _write_direct(self, direct: File, piece: Buffer) -> None:
+        assert self._file is not None
+        try:
+            direct.pwrite(piece, self._offset)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            # Some file systems open the file so and then refuse the write.
+            direct.close()
+            self._direct = None
+            self._file.pwrite(piece, self._offset)
+
+    def _close_files(self) -> None:
+        for file in (self._file, self._direct):
+            if file is not None:
+                file.close()
+
+    def _write_and_seal(self, pieces: list[Buffer]) -> None:
+        disk, directory = self._spool.disk, self._spool.directory
+        try:
+            self._append(pieces, is_whole=True)
+            assert self._file is not None
+            tail = encode_tail(self._blob_id, self._checksums)
+            self._file.pwrite(tail, self._offset)
+            if self._is_copy:
+                # What went before may have been longer.
+                self._file.truncate(self._offset + len(tail))
+            hit("put.spool.written")
+            self._file.fsync()
+            hit("put.spool.synced")
+            with disk.syncing_directory(blob_directory(directory, self._blob_id)):
+                disk.rename(self._temporary, blob_path(directory, self._blob_id))
+                self._temporary = ""
+                hit("put.blob.renamed")
+            hit("put.blob.dirsynced")
+        except OSError as error:
+            raise write_error(error, self._temporary) from error
+        finally:
+            self._close_files()
+
+    def _remove(self, *, keeps: bool) -> None:
+        self._close_files()
+        with suppress(OSError):  # nobody relies on it: what cannot be kept goes
+            if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
+                return
+        if self._temporary:
+            self._spool.discard(self._temporary)
+
+
+def _begun_error(error: OSError, path: str) -> Exception:
+    """What an error means for a file on which nobody relies."""
+    return shortage_of(error) or DamagedCopy(f"{path} cannot be read: {error.strerror}")
+
+
+def write_error(error: OSError, path: str) -> Exception:
+    """What an OSError on the write path means: no space, no descriptors and no memory pass, anything else ends the process."""
+    if isinstance(error, DiskFull):
+        return error
+    return shortage_of(error) or FatalStop(
+        f"write of {error.filename or path} failed: {error.strerror}", exit_code=EXIT_DISK
+    )

@@ -1,0 +1,141 @@
+"""Each page of a catalog's file has one use at most: LMDB writes wherever its list of free pages says, and that has no checksum.
+
+No read of a row meets rot there, and the next writes go over sound rows. Reads the file by itself, as ``mdb.c`` of
+LMDB 0.9 lays it out, while nobody writes it (docs/decisions/0094).
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import Corruption
+
+_META_PAGES: Final = 2
+# Magic and version of the format, where they stand with words of 64 bits.
+_LAYOUT: Final = struct.pack("=II", 0xBEEFC0DE, 1)
+_LAYOUT_AT: Final = 16
+# ``MDB_meta``: size of a page, root of the free pages, root of the rows, last page, transaction.
+_META: Final = struct.Struct("=40xI36xQ40xQQQ")
+_HEAD: Final = struct.Struct("=Q2xHH2x")  # ``MDB_page``: number, flags, end of the offsets of nodes
+_OVERFLOW_HEAD: Final = struct.Struct("=Q4xI")  # number, how many pages
+# ``MDB_node``: bytes of the value and flags (in a branch both are its child), bytes of the key.
+_NODE: Final = struct.Struct("=IHH")
+_NUMBER: Final = struct.Struct("=Q")
+_NO_ROOT: Final = (1 << 64) - 1
+_BRANCH: Final = 0x01  # of a page
+_BIG: Final = 0x01  # of a node: its value lies in overflow pages
+
+
+def check_pages(file: Path) -> None:
+    """Of a file that LMDB opens, and that has all pages in use; one of another layout passes. Raises: Corruption, OSError."""
+    with file.open("rb", buffering=0) as opened:
+        if not _has_layout(opened.fileno()):
+            return
+        try:
+            _Pages(opened.fileno()).check()
+        except (Corruption, struct.error) as error:
+            what = error if isinstance(error, Corruption) else "a page leads beyond its end"
+            raise Corruption(f"{file}: {what}") from error
+
+
+def lacks_only_free_pages(file: Path) -> bool:
+    """Of a file that ends before its last page: LMDB writes none that one transaction took and freed. Raises: OSError."""
+    with file.open("rb", buffering=0) as opened, suppress(Corruption, struct.error):
+        return _has_layout(opened.fileno()) and _Pages(opened.fileno()).lacks_only_free()
+    return False
+
+
+def highest_page(file: Path) -> tuple[int, int]:
+    """The highest page that a meta page names as the last one, and the page size.
+
+    Both are 0 for a file without meta pages, or of another layout. Raises: OSError.
+    """
+    with file.open("rb", buffering=0) as opened:
+        first = os.pread(opened.fileno(), _META.size, 0)
+        if len(first) < _META.size or not _has_layout(opened.fileno()):
+            return 0, 0
+        page_bytes = _META.unpack(first)[0]
+        metas = (first, os.pread(opened.fileno(), _META.size, page_bytes))
+    return max(_META.unpack(meta)[-2] for meta in metas if len(meta) == _META.size), page_bytes
+
+
+def _has_layout(descriptor: int) -> bool:
+    return os.pread(descriptor, len(_LAYOUT), _LAYOUT_AT) == _LAYOUT
+
+
+class _Pages:
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._file_bytes = os.fstat(descriptor).st_size
+        first = _META.unpack(os.pread(descriptor, _META.size, 0))
+        self._page_bytes: int = first[0]
+        newest = max(first, _META.unpack_from(self._read(1)), key=lambda meta: meta[-1])
+        _, self._free_root, self._root, last, _ = newest
+        if last > self._file_bytes // _NUMBER.size:  # more than it could list as free
+            raise Corruption(f"page {last} is named as the last one")
+        self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
+
+    def check(self) -> None:
+        for _ in self._values(self._root):
+            pass
+        for _ in self._free():
+            pass
+
+    def lacks_only_free(self) -> bool:
+        whole = self._file_bytes // self._page_bytes
+        return sum(number >= whole for number in self._free()) == len(self._is_taken) - whole
+
+    def _free(self) -> Iterator[int]:
+        """Take the free pages, and those that list them; the numbers of the former."""
+        for offset, size_bytes in self._values(self._free_root):
+            (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
+            if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
+                raise Corruption(f"a list of free pages has no room for {count} of them")
+            listed = os.pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
+            for (number,) in _NUMBER.iter_unpack(listed):
+                self._take(number)
+                yield number
+
+    def _values(self, root: int) -> Iterator[tuple[int, int]]:
+        """Take the pages of a tree; where in the file each of its values begins, and its bytes."""
+        waiting = [] if root == _NO_ROOT else [root]
+        while waiting:
+            number = waiting.pop()
+            page = self._take_own(number)
+            _, flags, lower = _HEAD.unpack_from(page)
+            for at in struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size):
+                low, high, key_bytes = _NODE.unpack_from(page, at)
+                start = at + _NODE.size + key_bytes
+                if flags & _BRANCH:
+                    waiting.append(low | high << 32)
+                elif high & _BIG:
+                    (first,) = _NUMBER.unpack_from(page, start)
+                    _, count = _OVERFLOW_HEAD.unpack_from(self._take_own(first))
+                    for following in range(first + 1, first + count):
+                        self._take(following)
+                    yield first * self._page_bytes + _HEAD.size, low
+                else:
+                    yield number * self._page_bytes + start, low
+
+    def _take_own(self, number: int) -> bytes:
+        """A page that begins with its number: a write frees the page of that number."""
+        self._take(number)
+        page = self._read(number)
+        if _NUMBER.unpack_from(page) != (number,):
+            raise Corruption(f"page {number} has the number of another one")
+        return page
+
+    def _take(self, number: int) -> None:
+        if number >= len(self._is_taken):
+            raise Corruption(f"page {number} is named, and lies behind the last one")
+        if self._is_taken[number]:
+            raise Corruption(f"page {number} is named twice, as free or as in use")
+        self._is_taken[number] = True
+
+    def _read(self, number: int) -> bytes:
+        return os.pread(self._descriptor, self._page_bytes, number * self._page_bytes)

@@ -1,0 +1,187 @@
+"""A catalog of which no record but small bodies is damaged, written anew without those, for `sos recover` (docs/decisions/0095).
+
+Each such body is taken from the catalog of another member, where one is given and has it sound. Else it becomes a blob in files that nobody holds: what names it stays, answers with an integrity error, and is
+listed by the scrub. ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the generation after the one in use, which stays in use.
+It prints a ``Mended`` as JSON; as with ``probe``, LMDB may end it by a signal.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
+from sos.catalog.integrity.audit import audit, is_pointer
+from sos.catalog.rules.view import AddBlob, AddInline, AddOwed, SetInlineCount
+from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
+from sos.catalog.schema.results import Mended
+from sos.catalog.store.catalog_store import check_format
+from sos.catalog.store.environment import (
+    DATA_FILE,
+    Environment,
+    LmdbError,
+    Transaction,
+    begin,
+    check_length,
+    generation_directory,
+    make_generation,
+    meaning_of,
+    open_copy,
+    open_writer,
+    read_pointer,
+    sync_path,
+    used_bytes,
+)
+from sos.catalog.store.seek import rows_of
+from sos.catalog.store.views import View
+from sos.catalog.store.writer import RowWriter
+
+_ROWS: Final = 10_000  # of one transaction: up to 160 MB
+_TOLD_ROWS: Final = 200_000
+_NO_CRC: Final = bytes(8)
+
+_Naming = tuple[bytes, ObjectRecord | PartRecord]  # a row that names a body, with its key
+
+
+def mend(directory: Path, others: Sequence[View]) -> Mended:
+    """Raises: Corruption, LmdbError, OSError."""
+    generation = read_pointer(directory)
+    file = generation_directory(directory, generation) / DATA_FILE
+    path = make_generation(directory, generation + 1)
+    with (
+        closing(open_copy(file)) as old,
+        closing(open_writer(path, expected_bytes=used_bytes(old))) as new,
+    ):
+        check_length(old, file)
+        copied, left_out = _copy_sound(begin(old), new)
+        with View(begin(new), 0) as view:
+            check_format(view)
+            state = view.state()
+        adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
+        transaction = begin(new, write=True)
+        mender = _Mender(transaction, replace(state, record_sum=copied))
+        found, count = mender.mend_missing(others)
+        # A body's checksum may be damaged with it; nothing else explains a wrong sum.
+        if not (adds_up or found or count):
+            raise Corruption("records are missing or of another time")
+        audit(transaction, _refuse, lambda number: _tell("checking", number))
+        transaction.commit()
+        new.sync(True)
+    sync_path(path)
+    return Mended(state.index, state.term, count, adds_up)
+
+
+def _copy_sound(source: Transaction, target: Environment) -> tuple[int, int]:
+    """All rows but damaged bodies; what those that were copied add to the record sum, and the others. Raises: Corruption."""
+    rows, copied, left_out = enumerate(rows_of(source, b"", b"\x00")), 0, 0
+    while page := list(islice(rows, _ROWS)):
+        transaction = begin(target, write=True)
+        for number, (row_key, value) in page:
+            _tell("copying", number)
+            if _is_damaged_body(row_key, value):
+                left_out += int.from_bytes(value[:CHECKSUM_BYTES], "big")
+            elif not transaction.put(row_key, value, append=True):
+                raise Corruption(f"{keys.describe(row_key)}: out of order")
+            elif row_key != keys.STATE_KEY:
+                copied += record_hash(value)
+        transaction.commit()
+    return copied, left_out
+
+
+def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
+    """Raises: Corruption, for another row that is damaged."""
+    if is_sealed(row_key, value):
+        return False
+    if not row_key.startswith(keys.INLINE):
+        raise bad_row(row_key, value)
+    return True
+
+
+class _Mender(RowWriter):
+    def mend_missing(self, others: Sequence[View]) -> tuple[int, int]:
+        """Of the small bodies that are named and not there: how many came from ``others``, and how many are given up."""
+        naming: dict[tuple[BlobId, int], list[_Naming]] = {}
+        for row_key, record in self._bereft():
+            assert record.blob is not None
+            naming.setdefault((record.blob, record.size_bytes), []).append((row_key, record))
+        found = 0
+        for (blob, size_bytes), rows in naming.items():
+            body = _sound_body(others, blob)
+            if body is not None and len(body) == size_bytes:
+                self.perform(AddInline(blob, body))
+                self.perform(SetInlineCount(blob, len(rows)))
+                found += 1
+            else:
+                self._give_up(blob, size_bytes, rows)
+        self.finish()
+        return found, len(naming) - found
+
+    def _give_up(self, blob: BlobId, size_bytes: int, rows: Sequence[_Naming]) -> None:
+        """Make it a blob without holders."""
+        for row_key, record in rows:
+            if isinstance(record, PartRecord):
+                self._replace(row_key, upload_records.encode_part(replace(record, inline=False)))
+            else:
+                self._replace(row_key, records.encode_object(replace(record, inline=False)))
+        lost = BlobRecord(
+            blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=len(rows), inline=False
+        )
+        self.perform(AddBlob(lost))
+        for member in self.members():
+            self.perform(AddOwed(member.node, blob, size_bytes))
+
+    def _bereft(self) -> Iterator[_Naming]:
+        """Rows that name a small body which is not there."""
+        for table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION, keys.PART):
+            decode = upload_records.decode_part if table == keys.PART else records.decode_object
+            for row_key, value in self._rows(table, table):
+                if table in (keys.OBJECT, keys.OBJECT_DEEP) and is_pointer(row_key, keys.OBJECT):
+                    continue
+                record = decode(row_key, value)
+                if record.inline and record.blob and self.inline_row(record.blob) is None:
+                    yield row_key, record
+
+
+def _sound_body(catalogs: Sequence[View], blob: BlobId) -> bytes | None:
+    """Of whatever time they are: an id never names other bytes, and the checksum of a row covers it."""
+    for catalog in catalogs:
+        with suppress(Corruption, LmdbError):
+            if (body := catalog.inline_body(blob)) is not None:
+                return body
+    return None
+
+
+def _refuse(where: str, what: str) -> None:
+    raise Corruption(f"{where} {what}".strip())
+
+
+def _tell(doing: str, rows: int) -> None:
+    if rows and rows % _TOLD_ROWS == 0:
+        sys.stderr.write(f"{doing} the catalog: {rows:,} records\n")
+
+
+def main() -> int:
+    """The exit code of the child; the reason for another one than 0 is on standard output, too."""
+    try:
+        directory, *files = map(Path, sys.argv[1:])
+        with ExitStack() as stack:
+            opened = [stack.enter_context(closing(open_copy(file))) for file in files]
+            mended = mend(directory, [stack.enter_context(View(begin(one), 0)) for one in opened])
+    except (Corruption, LmdbError, OSError) as error:
+        sys.stdout.write(f"{error}\n")
+        meaning = meaning_of(error) if isinstance(error, LmdbError) else error
+        return EXIT_DAMAGE if isinstance(meaning, Corruption | FileNotFoundError) else EXIT_DISK
+    sys.stdout.write(json.dumps(mended))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,49 @@
+"""Has ``probe`` read every record, in a process of its own: millions would hold this one's interpreter, and on damaged
+pages LMDB may die of a signal."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
+from sos.catalog.integrity.check_markers import CRASH_CODES
+from sos.host.process.child import child_command
+
+_SCAN_S_MAX: Final = 3600.0
+
+
+async def scan_copy(file: Path) -> None:
+    """A copy that no process writes. Raises: Corruption; Unavailable: nothing is known."""
+    await _scan("--copy", file)
+
+
+async def scan_running(directory: Path) -> None:
+    """A catalog beside its writer, which reuses no page meanwhile. Raises: Corruption; Unavailable: nothing is known."""
+    await _scan("--running", directory)
+
+
+async def _scan(kind: str, path: Path) -> None:
+    command = child_command("sos.catalog.integrity.probe", kind, str(path))
+    try:
+        child = await asyncio.create_subprocess_exec(
+            *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
+        )
+    except OSError as error:
+        raise Unavailable(f"no process can be had to read {path}: {error}") from error
+    try:
+        async with asyncio.timeout(_SCAN_S_MAX):
+            _, told = await child.communicate()
+    except TimeoutError as error:
+        raise Unavailable(f"{path} was not read in time") from error
+    finally:
+        if child.returncode is None:
+            child.kill()
+            await child.wait()
+    if child.returncode != 0:
+        lines = told.decode(errors="replace").strip().splitlines()
+        why = lines[-1] if lines else f"reading {path} ended with {child.returncode}"
+        is_damage = child.returncode == EXIT_DAMAGE or child.returncode in CRASH_CODES
+        raise Corruption(why) if is_damage else Unavailable(why)

@@ -1,0 +1,141 @@
+"""Rules of access keys and accounts. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.view import CatalogView, Decision, PutAccessKey, PutAccount, SetRootKey
+from sos.catalog.schema.commands import (
+    CompleteUpload,
+    CopyObject,
+    CreateAccessKey,
+    CreateAccount,
+    DeleteObject,
+    DeleteObjects,
+    Position,
+    PutObject,
+    RevokeAccessKey,
+    RotateRootKey,
+)
+from sos.catalog.schema.model import (
+    ANONYMOUS,
+    NOBODY,
+    ROOT_ACCOUNT,
+    AccessKeyId,
+    AccessKeyRecord,
+    AccountId,
+    AccountRecord,
+    BucketRecord,
+    ObjectRecord,
+    account_number,
+)
+from sos.catalog.schema.results import Done, Rejection
+
+
+def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
+    """The account whose key a command names; None: it may not take effect. A revocation holds from its own log index on."""
+    if access_key == ANONYMOUS:
+        return NOBODY
+    record = view.access_key(access_key)
+    return record.account if record is not None and record.enabled else None
+
+
+def owner_of_object(
+    view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId, acl: str
+) -> AccountId:
+    """Objects belong to the bucket's owner, unless the bucket has ACLs: then each says whose it is by having one."""
+    return account_in(view, bucket, access_key) if acl else AccountId("")
+
+
+def account_in(view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId) -> AccountId:
+    """The account of a key as rows within a bucket name it; "": that of the bucket."""
+    account = account_of(view, access_key)
+    if account is None or account == bucket.owner:
+        return AccountId("")
+    return account or ROOT_ACCOUNT
+
+
+def others_refusal(
+    view: CatalogView,
+    bucket: BucketRecord,
+    command: PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload,
+    current: ObjectRecord | None,
+    *,
+    spares_others: bool,
+) -> Rejection | None:
+    """Why what is there may not be replaced or deleted by one who may only add (UG: acl-overview, WRITE on a bucket)."""
+    if not spares_others or current is None or current.is_marker:
+        return None
+    account = account_of(view, command.access_key) or ROOT_ACCOUNT
+    owner = current.owner or bucket.owner or ROOT_ACCOUNT
+    return None if account == owner else Rejection.OBJECT_OF_OTHERS
+
+
+def decide_create_access_key(
+    view: CatalogView, command: CreateAccessKey, position: Position
+) -> Decision:
+    """An id is used once: a revoked one cannot come back to life with another secret."""
+    if view.access_key(command.access_key) is not None:
+        return Decision(Rejection.ACCESS_KEY_EXISTS)
+    if command.account and view.account(account_number(command.account)) is None:
+        return Decision(Rejection.NO_SUCH_ACCOUNT)
+    record = AccessKeyRecord(
+        access_key=command.access_key,
+        secret_key=command.secret_key,
+        root=False,
+        enabled=True,
+        created_ms=command.created_ms,
+        name=command.name,
+        read_only=command.read_only,
+        buckets=command.buckets,
+        prefixes=command.prefixes,
+        account=command.account,
+        objects_only=command.objects_only,
+    )
+    return Decision(Done(existed=False), [PutAccessKey(record)])
+
+
+def decide_rotate_root_key(
+    view: CatalogView, command: RotateRootKey, position: Position
+) -> Decision:
+    """Replace the root key. Of two concurrent rotations only the first succeeds."""
+    former = view.root_key()
+    if former.access_key != command.replaces:
+        return Decision(Rejection.ACCESS_CHANGED)
+    if view.access_key(command.access_key) is not None:
+        return Decision(Rejection.ACCESS_KEY_EXISTS)
+    record = AccessKeyRecord(
+        access_key=command.access_key,
+        secret_key=command.secret_key,
+        root=True,
+        enabled=True,
+        created_ms=command.created_ms,
+    )
+    revoked = replace(former, enabled=False)
+    return Decision(
+        Done(), [PutAccessKey(revoked), PutAccessKey(record), SetRootKey(record.access_key)]
+    )
+
+
+def decide_revoke_access_key(
+    view: CatalogView, command: RevokeAccessKey, position: Position
+) -> Decision:
+    """Revoking a revoked key succeeds again; an unknown one is refused."""
+    record = view.access_key(command.access_key)
+    if record is None:
+        return Decision(Rejection.INVALID_ACCESS_KEY)
+    if not record.enabled:
+        return Decision(Done(existed=False))
+    return Decision(Done(), [PutAccessKey(replace(record, enabled=False))])
+
+
+def decide_create_account(
+    view: CatalogView, command: CreateAccount, position: Position
+) -> Decision:
+    """Ids are made from names, so one name is one account for ever."""
+    if view.account(account_number(command.account)) is not None:
+        return Decision(Rejection.ACCOUNT_EXISTS)
+    record = AccountRecord(
+        account=command.account, name=command.name, created_ms=command.created_ms
+    )
+    return Decision(Done(existed=False), [PutAccount(record)])

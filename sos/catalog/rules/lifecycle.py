@@ -1,0 +1,109 @@
+"""What lifecycle rules let go (s3.md 1.3; UG: lifecycle-expire-general-considerations). Pure.
+
+A walk over the catalog only proposes. Whether something is due is decided here, by the rules, tags and versions at this
+place in the log and by the walk's reading of the clock: what was written, tagged or configured meanwhile counts.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.catalog.rules.bucket import recounted
+from sos.catalog.rules.versions import BucketChange, lifecycle
+from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, ReleaseParts, Write
+from sos.catalog.schema.commands import DueVersion, Expire, Position
+from sos.catalog.schema.lifecycle import LifecycleRule, is_due
+from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
+from sos.catalog.schema.object_lock import is_locked
+from sos.catalog.schema.results import Done, Rejection
+
+EXPIRED_MAX: Final = 250  # with one command: a few milliseconds
+
+
+def decide_expire(view: CatalogView, command: Expire, position: Position) -> Decision:
+    """Let go of what is due of ``command``, and of nothing else."""
+    bucket = view.bucket(command.bucket)
+    if bucket is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    rules = lifecycle(view, bucket)
+    change = BucketChange(view, bucket, position)
+    # Noncurrent versions first: a current one that goes becomes one of them, or takes the null one with it.
+    for due in sorted(command.versions, key=lambda due: due.version is None):
+        if due.rule < len(rules):
+            _expire_version(change, view, bucket, rules[due.rule], due, command.now_ms)
+    aborted: dict[UploadId, UploadRecord] = {}
+    for upload, rule in command.uploads:
+        record = view.upload(upload)
+        if record is None or record.bucket_id != bucket.bucket_id or rule >= len(rules):
+            continue
+        covers = rules[rule].covers(record.key, 0, ())
+        if covers and is_due(rules[rule].abort_ms(record.initiated_ms), command.now_ms):
+            aborted[upload] = record
+    writes = _abort(bucket, aborted, command.now_ms)
+    if changes := change.writes(writes, uploads=-len(aborted)):
+        return Decision(Done(), changes)
+    if writes:
+        writes.append(recounted(bucket, 0, 0, uploads=-len(aborted)))
+    return Decision(Done(existed=bool(writes)), writes)
+
+
+def _expire_version(
+    change: BucketChange,
+    view: CatalogView,
+    bucket: BucketRecord,
+    rule: LifecycleRule,
+    due: DueVersion,
+    now_ms: int,
+) -> None:
+    key = due.key
+    current = change.current(key)
+    if current is None:
+        return
+    if due.version is not None:
+        if due.version != current.version and _is_noncurrent_due(
+            view, bucket, rule, due, current.modified_ms, now_ms
+        ):
+            change.delete_version(key, due.version)
+        return
+    if not rule.covers(key, current.size_bytes, current.tags):
+        return
+    if not current.is_marker:
+        if is_due(rule.expiry_ms(current.modified_ms), now_ms):
+            change.delete(key, now_ms)
+    elif not current.older and is_due(rule.marker_expiry_ms(current.modified_ms), now_ms):
+        change.delete_version(key, current.version)
+
+
+def _is_noncurrent_due(
+    view: CatalogView,
+    bucket: BucketRecord,
+    rule: LifecycleRule,
+    due: DueVersion,
+    current_ms: int,
+    now_ms: int,
+) -> bool:
+    """A version is noncurrent since the next newer one was written (UG: non-current-days-calculations)."""
+    assert due.version is not None
+    record = view.version(bucket.bucket_id, due.key, due.version)
+    if record is None or not rule.covers(due.key, record.size_bytes, record.tags):
+        return False
+    if is_locked(record.lock, now_ms, bypasses=False):
+        return False
+    kept = rule.newer_noncurrent or 0
+    count, nearest = view.newer_versions(bucket.bucket_id, due.key, record.order, max(kept, 1))
+    since_ms = current_ms if nearest is None else nearest.modified_ms
+    return count >= kept and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
+
+
+def _abort(bucket: BucketRecord, uploads: dict[UploadId, UploadRecord], now_ms: int) -> list[Write]:
+    writes: list[Write] = []
+    for upload, record in uploads.items():
+        finished = FinishedUpload(
+            bucket_id=bucket.bucket_id,
+            key=record.key,
+            finished_ms=now_ms,
+            parts_digest=b"",
+            result=None,
+        )
+        writes += [FinishUpload(record, finished), ReleaseParts(upload)]
+    return writes

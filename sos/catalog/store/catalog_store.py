@@ -1,0 +1,496 @@
+"""The catalog of the core: the single writer of its LMDB environment, snapshots and generations."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple, TypeVar
+
+from sos.base.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    EXIT_SHORT,
+    BadRow,
+    Corruption,
+    FatalStop,
+    Unavailable,
+    is_shortage,
+)
+from sos.base.failpoints import hit
+from sos.base.features import check_level, check_version
+from sos.base.limits import DEDUPE_ENTRIES, GIB
+from sos.base.packing import PackingError
+from sos.catalog.integrity.row_repair import restore
+from sos.catalog.schema import records
+from sos.catalog.schema.model import FormationRecord
+from sos.catalog.schema.records import State
+from sos.catalog.schema.results import CopyPoint, MemberList
+from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
+from sos.catalog.store.environment import (
+    COMPACTED_FILE,
+    DATA_FILE,
+    INCOMING,
+    GrowthRoom,
+    LmdbError,
+    LmdbMemoryError,
+    MapFullError,
+    MapResizer,
+    begin,
+    checked_copy,
+    copy_environment,
+    failed_check,
+    generation_directory,
+    has_pointer,
+    live_bytes,
+    make_generation,
+    meaning_of,
+    open_writer,
+    read_pointer,
+    reading_processes,
+    remove_generations,
+    sync_path,
+    used_bytes,
+    write_pointer,
+)
+from sos.catalog.store.views import View, open_view
+from sos.host.disk import telling_full
+
+SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s for ten thousand
+_FIRST_GENERATION: Final = 1
+_BOUNDARY_FILE: Final = "boundary"
+_BOUNDARY_KEY: Final = b"boundary"
+
+_T = TypeVar("_T")
+
+
+class Space(NamedTuple):
+    """Of the catalog's file: pages that hold rows, and those that later rows will use again."""
+
+    live_bytes: int
+    free_bytes: int
+
+
+class CatalogStore:
+    """One open catalog. Satisfies Raft's ``StateMachine``. Not for two threads at once, but for views and copies."""
+
+    def __init__(self, directory: Path, generation: int, *, dedupe_entries: int) -> None:
+        self._directory = directory
+        self._dedupe_entries = dedupe_entries
+        self._generation = generation
+        self._is_failed = False
+        self._batch: Batch | None = None  # the open transaction
+        self._held: list[Entry] = []  # its entries, to apply again if the map proves too small
+        self._resizer = MapResizer()
+        self._durable_index = 0
+        self._environment = open_writer(generation_directory(directory, generation))
+        self._growth = GrowthRoom(self._environment, self.file)
+        with self.view() as view:
+            self._state: State = view.state()
+            check_format(view)
+        # A process that died may have left its last meta page in the page cache only; the journal must not be
+        # compacted by an index that a power cut could still take back.
+        self.sync()
+
+    @classmethod
+    def create(
+        cls,
+        directory: str | Path,
+        formation: FormationRecord,
+        *,
+        dedupe_entries: int = DEDUPE_ENTRIES,
+    ) -> CatalogStore:
+        """A new catalog at log index 1; when it returns, the catalog survives a power cut.
+
+        An environment is unreadable until its first commit, and its name is not durable by itself: the pointer
+        names it only after both. Raises: FileExistsError if there is a catalog; FatalStop, OSError.
+        """
+        path = Path(directory)
+        path.mkdir(mode=0o700, exist_ok=True)
+        if has_pointer(path):
+            raise FileExistsError(f"{path} holds a catalog")
+        generation = make_generation(path, _FIRST_GENERATION)
+        try:
+            with closing(open_writer(generation)) as environment:
+                transaction = begin(environment, write=True)
+                batch = Batch(transaction, _empty_state(), dedupe_entries=dedupe_entries)
+                batch.form(formation)
+                batch.finish()
+                transaction.commit()
+                environment.sync(True)
+        except LmdbError as error:
+            raise _write_failed(error) from error
+        sync_path(generation / DATA_FILE)
+        sync_path(generation)
+        write_pointer(path, _FIRST_GENERATION)
+        return cls(path, _FIRST_GENERATION, dedupe_entries=dedupe_entries)
+
+    @classmethod
+    def open(cls, directory: str | Path, *, dedupe_entries: int = DEDUPE_ENTRIES) -> CatalogStore:
+        """The catalog that ``current`` names; ``sos.catalog.integrity.probe`` must have passed in a child process before.
+
+        Raises: FileNotFoundError if there is none, Corruption, Shortage, FatalStop.
+        """
+        path = Path(directory)
+        generation = read_pointer(path)
+        (generation_directory(path, generation) / DATA_FILE).stat()  # before the others go
+        remove_generations(path, lambda other: other != generation)
+        for copy in path.glob(f"{INCOMING}/*"):
+            copy.unlink(missing_ok=True)
+        try:
+            return cls(path, generation, dedupe_entries=dedupe_entries)
+        except LmdbError as error:
+            raise failed_check(error, f"catalog generation {generation}") from error
+
+    # --- the state machine ------------------------------------------------------------------------
+    def applied(self) -> tuple[int, int]:
+        """(index, term) of the last entry whose effects are in the catalog, and visible."""
+        return self._state.index, self._state.term
+
+    @property
+    def durable_index(self) -> int:
+        """The journal may drop entries up to here: a power cut may take back the transaction after it."""
+        return self._durable_index
+
+    def apply(self, entries: Sequence[Entry], /, *, hold: bool = False) -> list[list[bytes] | None]:
+        """Apply entries that follow the last, in one transaction with their (index, term).
+
+        ``hold``: the transaction stays open for those that follow, and nothing of it is visible before ``commit``,
+        also not in ``applied()``. The results are final all the same: whoever applies these entries again gets them.
+
+        Returns: for each entry of operations their encoded results, None for others.
+        Raises: FatalStop. Then nothing of the transaction took effect and the store is of no more use: after a
+        failed sync LMDB's next commit would succeed, over pages that never reached the disk.
+        """
+        if not entries:
+            return []
+        with self._ending_on_failure():
+            if self._batch is None:
+                hit("apply.before_txn")
+                self._resizer.grow_ahead(self._environment)
+            results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
+            self._held += entries
+        if not hold:
+            self.commit()
+        return results
+
+    def _open_batch(self) -> Batch:
+        """The open transaction. A new one first repeats the entries that an aborted one held."""
+        if self._batch is None:
+            self._batch = Batch(
+                begin(self._environment, write=True),
+                replace(self._state),
+                dedupe_entries=self._dedupe_entries,
+            )
+            for entry in self._held:
+                self._batch.apply(entry)
+        return self._batch
+
+    def _growing_map(self, write: Callable[[], _T]) -> _T:
+        """Run ``write``. If the map is full, abort the transaction, enlarge the map and run it again.
+
+        An aborted transaction leaves nothing behind, and applying entries is deterministic, so the
+        results that ``apply`` has already returned stay true.
+        """
+        while True:
+            try:
+                return write()
+            except MapFullError:
+                self._abort()
+                if not self._resizer.grow(self._environment, waits=True):
+                    raise
+
+    def keep_room(self, ahead_bytes: int) -> bool:
+        """Have ``ahead_bytes`` on disk for what ``apply`` adds next to what it holds, so that no commit meets a full disk.
+
+        Returns: False if there is no space for them now. Raises: FatalStop.
+        """
+        with self._ending_on_failure():
+            return self._growth.keep(ahead_bytes + self.held_bytes)
+
+    @property
+    def held_bytes(self) -> int:
+        """About how much ``commit`` writes."""
+        return 0 if self._batch is None else self._batch.held_bytes
+
+    def commit(self) -> None:
+        """Make visible what ``apply`` holds. Raises: FatalStop, as ``apply`` does."""
+        if self._batch is None:
+            return
+
+        def commit_batch() -> Batch:
+            batch = self._open_batch()
+            batch.finish()
+            hit("apply.in_txn")
+            batch.commit()
+            self._batch = None
+            return batch
+
+        with self._ending_on_failure():
+            batch = self._growing_map(commit_batch)
+        self._held.clear()
+        # The commit that just returned made the one before it durable (``metasync=False``).
+        self._durable_index = self._state.index
+        self._state = batch.state
+        hit("apply.after_commit")
+
+    def restore_row(self, row_key: bytes, original: bytes) -> bool:
+        """Give a rotten row its old value; False if there is no such row any more. Commits what ``apply`` holds.
+
+        Raises: FatalStop, as ``apply`` does; also if ``original`` is not that value (``restoring.is_original``).
+        """
+        self.commit()
+
+        def write_row() -> bool:
+            transaction = begin(self._environment, write=True)
+            try:
+                is_restored = restore(transaction, row_key, original)
+                transaction.commit()
+            finally:
+                transaction.abort()  # does nothing after a commit
+            return is_restored
+
+        with self._ending_on_failure():
+            return self._growing_map(write_row)
+
+    @contextmanager
+    def _ending_on_failure(self) -> Iterator[None]:
+        """Whatever fails inside leaves nothing of the transaction and ends the use of this store."""
+        if self._is_failed:
+            raise FatalStop("the catalog failed before", exit_code=EXIT_DISK)
+        self._is_failed = True
+        try:
+            yield
+        except (LmdbError, OSError) as error:
+            if isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption):
+                raise FatalStop(f"catalog: {error}", exit_code=EXIT_DAMAGE) from error
+            raise _write_failed(error) from error
+        except Corruption as error:
+            raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
+        except (AssertionError, PackingError) as error:
+            self._abort()
+            if (damage := self._find_damage()) is not None:
+                raise FatalStop(f"{damage} (so: {error})", exit_code=EXIT_DAMAGE) from error
+            raise FatalStop(f"catalog: {error}", exit_code=EXIT_BUG) from error
+        else:
+            self._is_failed = False
+        finally:
+            if self._is_failed:
+                self._abort()
+
+    def _abort(self) -> None:
+        if self._batch is not None:
+            self._batch.abort()
+            self._batch = None
+
+    def _find_damage(self) -> Corruption | None:
+        """What would explain a broken invariant: a rotten key hides rows unnoticed once new ones stand beside it (decision 114).
+
+        A large catalog is left to the next start. Without a find it is a bug, which must not have all members emptied.
+        """
+        try:
+            if used_bytes(self._environment) <= SCANNED_BYTES_MAX:
+                with self.view() as view:
+                    check_sum(view, self.file)
+        except Corruption as damage:
+            return damage
+        except (Unavailable, LmdbError):
+            return None
+        return None
+
+    # --- reads ------------------------------------------------------------------------------------
+    @property
+    def generation(self) -> int:
+        """Rises when a snapshot replaces the environment."""
+        return self._generation
+
+    def view(self) -> View:
+        """The catalog as it is now; also in other threads. Raises: Corruption, Unavailable."""
+        with self._resizer.pinned():
+            return open_view(self._environment, self._generation)
+
+    def members(self) -> MemberList:
+        """The member list in force, and the index of the entry that set it."""
+        with self.view() as view:
+            return view.member_list()
+
+    def space(self) -> Space:
+        """As of the last commit."""
+        live = live_bytes(self._environment)
+        return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
+
+    def clear_stale_readers(self) -> int:
+        """Free the slots of readers whose process died: they pin old pages until the disk is full."""
+        return self._environment.reader_check()
+
+    def reading_processes(self) -> set[int]:
+        """Process ids of those that hold a view now."""
+        return reading_processes(self._environment)
+
+    def sync(self) -> None:
+        """Make everything that was committed durable. Raises: FatalStop."""
+        try:
+            self._environment.sync(True)
+        except LmdbError as error:
+            self._is_failed = True
+            raise FatalStop(f"catalog: {error}", exit_code=EXIT_DISK) from error
+        self._durable_index = self._state.index
+
+    def close(self) -> None:
+        """Commit, sync and close. Views must be closed before."""
+        if not self._is_failed:
+            self.commit()
+            self.sync()
+        self._environment.close()
+
+    @property
+    def file(self) -> Path:
+        """Where the rows lie."""
+        return self._path() / DATA_FILE
+
+    def _path(self) -> Path:
+        return generation_directory(self._directory, self._generation)
+
+    # --- snapshots --------------------------------------------------------------------------------
+    @property
+    def compacted_file(self) -> Path:
+        """The place for a copy that is to replace this very catalog; the next start removes what a crash left there."""
+        return self._directory / COMPACTED_FILE
+
+    def copy_snapshot(self, file: str | Path) -> CopyPoint:
+        """A consistent, compacted copy in a new durable file. Long: run it in a thread, next to ``apply``.
+
+        Raises: FileExistsError, LmdbError, OSError.
+        """
+        path = Path(file)
+        with self._resizer.pinned():
+            copy_environment(self._environment, path)
+        return check_snapshot(path)
+
+    def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> CopyPoint:
+        """Adopt a checked copy on the same file system as a new generation; ``file`` is moved.
+
+        ``boundary`` is kept beside it for ``boundary()``: what the journal needs if a crash comes before its
+        reset (protocols.md 6). When this returns, the new generation survives a power cut; a crash before leaves
+        the old one whole. Views of the old generation stay readable until they are closed.
+        Raises: Corruption; FatalStop if the disk failed.
+        """
+        point = check_snapshot(file)
+        self.commit()  # an open transaction would outlive its environment
+        old, generation = self._environment, self._generation + 1
+        try:
+            path = make_generation(self._directory, generation)
+            with telling_full(path):
+                os.rename(file, path / DATA_FILE)
+            sync_path(path / DATA_FILE)
+            if boundary:
+                _write_boundary(path / _BOUNDARY_FILE, boundary)
+            sync_path(path)
+            hit("install.before_swap")
+            write_pointer(self._directory, generation)
+            hit("install.after_swap")
+            self._environment = open_writer(path)
+        except (LmdbError, OSError) as error:
+            self._is_failed = True
+            raise _write_failed(error) from error
+        self._generation = generation
+        self._growth = GrowthRoom(self._environment, self.file)
+        with self.view() as view:
+            self._state = view.state()
+        self._durable_index = self._state.index
+        del old  # closed when its last view is gone
+        return point
+
+    def boundary(self) -> bytes | None:
+        """What ``install_snapshot`` kept beside this generation; None if it grew from the formation record."""
+        return read_boundary(self._path())
+
+    def remove_old_generations(self) -> None:
+        """Free the disk space of replaced generations; for later than the gateways' change to the new one."""
+        current = self._generation  # this runs in a thread, perhaps beside the next install
+        remove_generations(self._directory, lambda other: other < current)
+
+
+def _write_failed(error: LmdbError | OSError) -> FatalStop:
+    """The stop after a failed write. A lack of memory or address space is no fault of the disk."""
+    is_short = isinstance(error, LmdbMemoryError | MapFullError) or is_shortage(error)
+    return FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT if is_short else EXIT_DISK)
+
+
+def check_snapshot(file: str | Path) -> CopyPoint:
+    """Where a copy stands in the log, its structure checked. Raises: Corruption, Shortage."""
+    return _examine(Path(file), scan=False)
+
+
+def verify_snapshot(file: str | Path) -> CopyPoint:
+    """As ``check_snapshot``, and every record and their sum checked. Long; on damaged pages LMDB may die of a
+    signal, so run it in another process than the core. Raises: Corruption, Shortage."""
+    return _examine(Path(file), scan=True)
+
+
+def snapshot_members(file: str | Path) -> MemberList:
+    """The member list in force in a copy. Raises: Corruption, Shortage."""
+    with checked_copy(Path(file)) as environment, View(begin(environment), 0) as view:
+        return view.member_list()
+
+
+def _examine(path: Path, *, scan: bool) -> CopyPoint:
+    with checked_copy(path) as environment, View(begin(environment), 0) as view:
+        check_format(view)
+        if scan:
+            check_sum(view, path)
+        return CopyPoint(
+            index=view.applied_index, term=view.applied_term, size_bytes=path.stat().st_size
+        )
+
+
+def check_sum(view: View, path: Path, spare: Callable[[BadRow], bool] = lambda _: False) -> None:
+    """Read every record. ``spare``: as for ``View.scan_digest``. Raises: Corruption."""
+    if view.scan_digest(spare) != view.digests().record_sum:
+        raise Corruption(f"{path}: records are missing or of another time")
+
+
+def check_format(view: View) -> None:
+    """Raises: MadeByNewer; Corruption, if the first rows are damaged."""
+    version = view.format_version()
+    check_version("the catalog", version, FORMAT_VERSION)
+    if version != FORMAT_VERSION:
+        raise Corruption(f"catalog format {version}, this is {FORMAT_VERSION}")
+    check_level("the catalog", view.level())
+    view.formation()
+    view.member_list()
+
+
+def read_boundary(generation: Path) -> bytes | None:
+    """As ``CatalogStore.boundary``, of the directory of a generation. Raises: Corruption."""
+    try:
+        value = (generation / _BOUNDARY_FILE).read_bytes()
+    except FileNotFoundError:
+        return None
+    return records.unseal(_BOUNDARY_KEY, value)
+
+
+def _write_boundary(path: Path, boundary: bytes) -> None:
+    with telling_full(path):
+        path.write_bytes(records.seal(_BOUNDARY_KEY, boundary))
+    os.chmod(path, 0o600)
+    sync_path(path)
+
+
+def _empty_state() -> State:
+    return State(
+        index=0,
+        term=0,
+        chain=bytes(CHAIN_BYTES),
+        record_sum=0,
+        sweep_floor=0,
+        bucket_count=0,
+        object_count=0,
+        size_bytes=0,
+        blob_count=0,
+        blob_bytes=0,
+        forgotten_count=0,
+    )

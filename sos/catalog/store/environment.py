@@ -1,0 +1,492 @@
+"""The one door to LMDB: opens environments, and owns the directory around them.
+
+    catalog/current            names the generation in use; replaced by rename
+    catalog/<generation>/      one LMDB environment: data.mdb, lock.mdb
+
+LMDB is one writer and many readers, each a process of its own; a process opens an environment once, and never
+forks with it open.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Final, Protocol, cast
+
+import lmdb
+
+from sos.base.errors import (
+    DISK_FAULT_ERRNOS,
+    SHORTAGE_ERRNOS,
+    Corruption,
+    DiskFull,
+    NodeUnavailable,
+    Shortage,
+    SosError,
+)
+from sos.base.limits import COPY_SYNC_BYTES, MIB
+from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
+from sos.catalog.store.address_space import can_map, describe_exhaustion
+from sos.host.disk import is_no_space, name_exists, preallocate, telling_full, write_all
+
+Environment = lmdb.Environment
+LmdbError = lmdb.Error
+LmdbMemoryError = lmdb.MemoryError
+MapFullError = lmdb.MapFullError
+MapResizedError = lmdb.MapResizedError
+
+
+class MapLost(lmdb.MemoryError):
+    """LMDB unmapped the file and could not map it again: the environment must be reopened."""
+
+
+_SHORT: Final = (lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.MemoryError)
+_DAMAGE: Final = (
+    *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.PanicError, lmdb.InvalidError),
+    *(lmdb.VersionMismatchError, lmdb.BadRslotError, lmdb.BadTxnError),
+    *(lmdb.CursorFullError, lmdb.PageFullError),  # LMDB's own invariants
+)
+
+
+def meaning_of(error: LmdbError) -> SosError | None:
+    """What LMDB told a reader, in our terms; None for what only a bug of ours brings about.
+
+    The latter stays what it is: were a key that is too long taken for damage, a client could stop the node.
+    """
+    if isinstance(error, _DAMAGE):
+        return Corruption(f"catalog: {error}")
+    if _is_short(error):
+        return Shortage(f"catalog: {error}")
+    if isinstance(error, lmdb.DiskError):
+        return NodeUnavailable("its disk failed to read the catalog")
+    return None
+
+
+def failed_check(error: LmdbError, what: object) -> Corruption | Shortage:
+    """Why ``what`` did not pass a check whose calls no client chooses: it is damaged, unless this process lacks something."""
+    is_short = _is_short(error) or isinstance(error, MapFullError)
+    return (Shortage if is_short else Corruption)(f"{what}: {error}")
+
+
+def _is_short(error: LmdbError) -> bool:
+    return isinstance(error, _SHORT) or any(os.strerror(n) in str(error) for n in SHORTAGE_ERRNOS)
+
+
+class Cursor(Protocol):
+    """The part of LMDB's cursor that is used, without buffers: values are bytes."""
+
+    def set_range(self, key: bytes, /) -> bool: ...
+
+    def key(self) -> bytes: ...
+
+    def value(self) -> bytes: ...
+
+    def next(self) -> bool: ...
+
+    def prev(self) -> bool: ...
+
+    def last(self) -> bool: ...
+
+    def iternext(self, keys: bool = ..., values: bool = ...) -> Iterator[tuple[bytes, bytes]]: ...
+
+
+class Transaction(Protocol):
+    """The part of LMDB's transaction that is used, without buffers: values are bytes."""
+
+    def get(self, key: bytes, /) -> bytes | None: ...
+
+    def put(
+        self,
+        key: bytes,
+        value: bytes,
+        dupdata: bool = ...,
+        overwrite: bool = ...,
+        append: bool = ...,
+    ) -> bool: ...
+
+    def pop(self, key: bytes, /) -> bytes | None: ...
+
+    def cursor(self) -> Cursor: ...
+
+    def commit(self) -> None: ...
+
+    def abort(self) -> None: ...
+
+
+# A map takes address space, not memory or disk. Where address space is plentiful, the first map is
+# so large that it hardly ever grows. Elsewhere it is about twice the catalog's size.
+MAP_BYTES: Final = 1 << 40
+_PLENTIFUL_MAPS: Final = 8  # a process maps several catalogs while it installs a snapshot
+_HEADROOM_BYTES: Final = 32 * MIB  # of a small catalog
+_HEADROOM_BYTES_MIN: Final = 4 * MIB
+# LMDB 0.9's format, which ``free_pages`` reads, whatever LMDB_DEFAULT_LIB_VERSION says.
+_NEW_FILE_LIB_VERSION: Final = 0
+READERS_MAX: Final = 254  # fits 16 KiB of lock file
+_LOCK_FILE_BYTES: Final = 16 * 1024
+_SPARE_TRANSACTIONS: Final = 8
+_LOOK_S: Final = 0.02  # at how far a copy has grown
+INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
+COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
+DATA_FILE: Final = "data.mdb"
+POINTER: Final = "current"
+
+
+# --- environments ---------------------------------------------------------------------------------
+def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
+    """The environment of a generation, for the one process that writes it.
+
+    ``metasync=False``: a commit syncs its data pages, and its meta page becomes durable with the next commit. A
+    power cut may take back the last transaction, never tear one; the journal is replayed over it.
+
+    The file is written, not mapped for writing: where a page finds no room the commit fails, and nobody dies of
+    SIGBUS.
+
+    ``expected_bytes``: how much a caller writes that does not grow the map.
+    Raises: LmdbError, Corruption, DiskFull, OSError.
+    """
+    with telling_full(directory):
+        _prepare_lock_file(directory)
+    stored_bytes = _file_bytes(directory / DATA_FILE)
+    try:
+        environment = lmdb.open(
+            str(directory),
+            map_size=_first_map_bytes(stored_bytes + expected_bytes),
+            # None selects the format of the existing file; the library's stub omits that value.
+            lib_version=None if stored_bytes else _NEW_FILE_LIB_VERSION,  # type: ignore[arg-type]
+            mode=0o600,
+            metasync=False,
+            max_readers=READERS_MAX,
+            max_spare_txns=_SPARE_TRANSACTIONS,
+        )
+    except lmdb.DiskError as error:  # a full disk is no damage
+        raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
+    except LmdbError as error:  # nor is a shortage, or a file that this process may not write
+        _check_last_page(error, directory / DATA_FILE)
+        _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
+        raise
+    os.chmod(directory / DATA_FILE, 0o600)
+    return environment
+
+
+def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
+    """Raises: OSError, if ``error`` is one of ``numbers``; the binding keeps only their words."""
+    for number in numbers:
+        if os.strerror(number) in str(error):
+            raise OSError(number, str(error), str(path)) from error
+
+
+def _check_last_page(error: LmdbError, file: Path) -> None:
+    """LMDB maps as many pages as a meta page names; with a high bit flipped there, it seems to lack memory.
+
+    Raises: Corruption, OSError.
+    """
+    if isinstance(error, lmdb.MemoryError) and file.exists():
+        last_page, page_bytes = highest_page(file)
+        if last_page * page_bytes > file.stat().st_size and not lacks_only_free_pages(file):
+            raise Corruption(f"{file} names page {last_page} as its last") from error
+
+
+def open_reader(directory: Path) -> Environment:
+    """The environment of a generation, read-only, next to a writer in another process.
+
+    Raises: LmdbError, OSError.
+    """
+    return lmdb.open(
+        str(directory),
+        map_size=_first_map_bytes(_file_bytes(directory / DATA_FILE)),
+        readonly=True,
+        create=False,
+        max_readers=READERS_MAX,
+        max_spare_txns=_SPARE_TRANSACTIONS,
+    )
+
+
+def open_copy(file: Path) -> Environment:
+    """A copy that no process writes, as a single file. Raises: LmdbError, Corruption, OSError."""
+    try:
+        # LMDB raises the size to that of the pages in use, and a copy does not grow.
+        return lmdb.open(
+            str(file), subdir=False, map_size=MIB, readonly=True, create=False, lock=False
+        )
+    except LmdbError as error:
+        _check_last_page(error, file)
+        if isinstance(error, lmdb.MemoryError) and not can_map(size := _file_bytes(file)):
+            raise lmdb.MemoryError(describe_exhaustion(size)) from error
+        raise
+
+
+@contextmanager
+def checked_copy(file: Path) -> Iterator[Environment]:
+    """The same, to be checked: it has all its pages, and LMDB's errors are told apart. Raises: Corruption, Shortage, OSError."""
+    try:
+        with closing(open_copy(file)) as environment:
+            check_length(environment, file)
+            yield environment
+    except LmdbError as error:
+        raise failed_check(error, file) from error
+
+
+def copy_environment(environment: Environment, file: Path) -> None:
+    """A consistent, compacted copy in a new durable file. Raises: FileExistsError, LmdbError, OSError."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    descriptor = os.open(file, flags, 0o600)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            copying = pool.submit(environment.copyfd, descriptor, compact=True)
+            synced = 0
+            while wait((copying,), _LOOK_S).not_done:
+                if (size := os.fstat(descriptor).st_size) - synced >= COPY_SYNC_BYTES:
+                    os.fdatasync(descriptor)
+                    synced = size
+            copying.result()
+        os.fsync(descriptor)
+    except LmdbError as error:
+        _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
+        raise
+    finally:
+        os.close(descriptor)
+
+
+def used_bytes(environment: Environment) -> int:
+    """All pages that were ever used, free ones included; the file may be longer, see ``GrowthRoom``."""
+    pages: int = environment.info()["last_pgno"] + 1
+    page_bytes: int = environment.stat()["psize"]
+    return pages * page_bytes
+
+
+def live_bytes(environment: Environment) -> int:
+    """The pages that hold rows: about what a compacted copy takes."""
+    stat = environment.stat()
+    pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+    page_bytes: int = stat["psize"]
+    return pages * page_bytes
+
+
+def check_length(environment: Environment, file: Path) -> None:
+    """Raises: Corruption if the file ends before a page in use, where reading would be SIGBUS."""
+    needed = used_bytes(environment)
+    if file.stat().st_size < needed and not lacks_only_free_pages(file):
+        raise Corruption(f"{file} has {file.stat().st_size} bytes of {needed}")
+
+
+class GrowthRoom:
+    """Blocks behind the last page: a foreign process that fills the disk under a commit does not fail it."""
+
+    def __init__(self, environment: Environment, file: Path) -> None:
+        self._environment = environment
+        self._file = file
+        self._kept_to = 0
+
+    def keep(self, ahead_bytes: int) -> bool:
+        """Have ``ahead_bytes`` for the pages of the next transaction. False: there is no space for them now.
+
+        Raises: OSError.
+        """
+        used = used_bytes(self._environment)
+        if used + ahead_bytes <= self._kept_to:
+            return True
+        stop = used + ahead_bytes + ahead_bytes // 2
+        descriptor = os.open(self._file, os.O_RDWR | os.O_CLOEXEC)
+        try:
+            preallocate(descriptor, used, stop - used)
+        except OSError as error:
+            if is_no_space(error):
+                return False
+            raise
+        finally:
+            os.close(descriptor)
+        self._kept_to = stop
+        return True
+
+
+def _prepare_lock_file(directory: Path) -> None:
+    """Preallocate the file that readers and writer share: on a full disk its mapping would be SIGBUS."""
+    descriptor = os.open(directory / "lock.mdb", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        preallocate(descriptor, 0, _LOCK_FILE_BYTES)
+    finally:
+        os.close(descriptor)
+
+
+def begin(environment: Environment, *, write: bool = False) -> Transaction:
+    """A transaction; a writing one must end in the thread that began it. Raises: LmdbError."""
+    return cast(Transaction, environment.begin(write=write))
+
+
+def reading_processes(environment: Environment) -> set[int]:
+    """The ids of the processes that have a read transaction open."""
+    rows = (line.split() for line in environment.readers().splitlines()[1:])
+    return {int(pid) for pid, _, transaction in rows if transaction != "-"}
+
+
+# --- the size of the map --------------------------------------------------------------------------
+def map_bytes(environment: Environment) -> int:
+    """The size of this process's map. Each process chooses its own; the file's is ignored."""
+    size_bytes: int = environment.info()["map_size"]
+    return size_bytes
+
+
+def _first_map_bytes(needed_bytes: int) -> int:
+    """Raises: LmdbMemoryError, OSError."""
+    if needed_bytes <= MAP_BYTES // 2 and can_map(_PLENTIFUL_MAPS * MAP_BYTES):
+        return MAP_BYTES
+    return _fitting_map_bytes(needed_bytes)
+
+
+def _file_bytes(file: Path) -> int:
+    """0 if the file does not exist. Raises: OSError."""
+    try:
+        return file.stat().st_size
+    except FileNotFoundError:
+        return 0
+
+
+def _fitting_map_bytes(needed_bytes: int, *, replaced_bytes: int = 0) -> int:
+    """Twice ``needed_bytes``, or less if that does not fit. Raises: LmdbMemoryError, OSError."""
+    headroom_bytes = max(needed_bytes, _HEADROOM_BYTES)
+    while True:
+        size_bytes = (needed_bytes + headroom_bytes) // MIB * MIB
+        if can_map(size_bytes, replaced_bytes=replaced_bytes):
+            return size_bytes
+        headroom_bytes //= 2
+        if headroom_bytes < _HEADROOM_BYTES_MIN:
+            raise lmdb.MemoryError(describe_exhaustion(size_bytes))
+
+
+class MapResizer:
+    """Enlarges a process's map while none of its transactions uses the map.
+
+    LMDB unmaps the file to resize, which ends every transaction of the process. Other processes are
+    not affected. A thread other than the resizing one must begin its transactions inside ``pinned``.
+    """
+
+    def __init__(self) -> None:
+        self._unpinned = threading.Condition()
+        self._pins = 0
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Keep the map in place for the duration of the block."""
+        with self._unpinned:
+            self._pins += 1
+        try:
+            yield
+        finally:
+            with self._unpinned:
+                self._pins -= 1
+                self._unpinned.notify_all()
+
+    def grow(self, environment: Environment, *, waits: bool = False) -> bool:
+        """Enlarge a map that proved too small. Returns False if a transaction uses the map.
+
+        ``waits``: block until no thread is inside ``pinned``.
+        Raises: LmdbMemoryError if the address space is exhausted; OSError; MapLost.
+        """
+        old_bytes = map_bytes(environment)
+        needed_bytes = max(used_bytes(environment), old_bytes)
+        size_bytes = _fitting_map_bytes(needed_bytes, replaced_bytes=old_bytes)
+        return self._resize(environment, size_bytes, waits=waits)
+
+    def grow_ahead(self, environment: Environment) -> None:
+        """Enlarge a map whose headroom is half gone, if that is possible now.
+
+        This leaves a long transaction, such as a snapshot copy, time to end before the map is full.
+        Raises: MapLost.
+        """
+        used, old_bytes = used_bytes(environment), map_bytes(environment)
+        size_bytes = (used + max(used, _HEADROOM_BYTES)) // MIB * MIB
+        if 2 * (old_bytes - used) >= size_bytes - used:
+            return
+        # Without a descriptor to measure the address space, a later call tries again.
+        with suppress(OSError):
+            if can_map(size_bytes, replaced_bytes=old_bytes):
+                self._resize(environment, size_bytes, waits=False)
+
+    def close_if_unused(self, environment: Environment) -> bool:
+        """Close the environment to free its addresses. Returns False if a transaction uses it."""
+        with self._unpinned:
+            if self._is_in_use(environment):
+                return False
+            environment.close()
+        return True
+
+    def _is_in_use(self, environment: Environment) -> bool:
+        return self._pins > 0 or os.getpid() in reading_processes(environment)
+
+    def _resize(self, environment: Environment, size_bytes: int, *, waits: bool) -> bool:
+        with self._unpinned:
+            if waits:
+                self._unpinned.wait_for(lambda: not self._pins)
+            if self._is_in_use(environment):
+                return False
+            try:
+                environment.set_mapsize(size_bytes)
+            except LmdbError as error:
+                raise MapLost(describe_exhaustion(size_bytes)) from error
+        return True
+
+
+# --- generations ----------------------------------------------------------------------------------
+def generation_directory(directory: Path, generation: int) -> Path:
+    return directory / str(generation)
+
+
+def has_pointer(directory: Path) -> bool:
+    """Whether a catalog was made there, sound or not. Raises: OSError, of a shortage."""
+    return name_exists(directory / POINTER)
+
+
+def read_pointer(directory: Path) -> int:
+    """The generation in use. Raises: FileNotFoundError, Corruption."""
+    text = (directory / POINTER).read_bytes()
+    if not text.endswith(b"\n") or not text[:-1].isdigit():
+        raise Corruption(f"{directory / POINTER} does not name a generation")
+    return int(text)
+
+
+def write_pointer(directory: Path, generation: int) -> None:
+    """Make ``generation`` the one in use; when this returns it stays so after a power cut."""
+    temporary = directory / f"{POINTER}.tmp"
+    with telling_full(temporary):
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+    try:
+        with telling_full(temporary):
+            write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+    with telling_full(directory):
+        os.rename(temporary, directory / POINTER)
+    sync_path(directory)
+
+
+def make_generation(directory: Path, generation: int) -> Path:
+    """An empty directory for ``generation``; what a crashed attempt left there goes."""
+    path = generation_directory(directory, generation)
+    if path.exists():
+        shutil.rmtree(path)
+    with telling_full(path):
+        path.mkdir(mode=0o700)
+    return path
+
+
+def remove_generations(directory: Path, is_unused: Callable[[int], bool]) -> None:
+    """Readers that still map a removed file keep it until they close."""
+    for path in directory.iterdir():
+        if path.name.isdigit() and is_unused(int(path.name)):
+            shutil.rmtree(path)
+
+
+def sync_path(path: Path) -> None:
+    """fsync a file or a directory."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,138 @@
+"""Listing keys: one walk over sorted rows that seeks past each common prefix.
+
+The cost follows what is returned, not what is skipped (s3.md 6.1). Works on any transaction with sorted cursors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sos.catalog.schema.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
+from sos.catalog.schema.records import decode_listed, is_marker_row, unseal
+from sos.catalog.schema.results import KeyPage
+from sos.catalog.store.environment import Transaction
+from sos.catalog.store.seek import rows_of
+
+_MARKERS_MAX: Final = 5_000  # stepped over by one page: 8 ms of the loop of a gateway
+
+
+def rows_from(
+    transaction: Transaction, bucket_id: int, target: bytes, tree: Tree = OBJECTS
+) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """(S3 key, database key, value) of every row of ``tree`` whose key is not less than ``target``, in byte order."""
+    return _walk(transaction, tree, bucket_id, root_node(bucket_id, tree), b"", target)
+
+
+def rows_under(
+    transaction: Transaction, bucket_id: int, prefix: bytes, target: bytes, tree: Tree = OBJECTS
+) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """The same while keys begin with ``prefix``. Raises: Corruption: a damaged key must not end a listing."""
+    for row in rows_from(transaction, bucket_id, target, tree):
+        if not row[0].startswith(prefix):
+            unseal(row[1], row[2])
+            return
+        yield row
+
+
+def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: bytes) -> bytes | None:
+    """The one that holds the key of ``row``, if any does; ``delimiter`` is not empty. Raises: Corruption."""
+    key, row_key, value = row
+    end = key.find(delimiter, len(prefix))
+    if end < 0:
+        return None
+    unseal(row_key, value)
+    return key[: end + len(delimiter)]
+
+
+def _walk(
+    transaction: Transaction, tree: Tree, bucket_id: int, node: bytes, lead: bytes, rest: bytes
+) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """The rows of one node and, depth first, of those it points to; ``lead`` is the key up to this node."""
+    node_bytes = len(node)
+    for row_key, value in rows_of(transaction, node, seek_key(node, rest)):
+        piece = row_key[node_bytes:]
+        if len(piece) <= PIECE:
+            yield lead + piece, row_key, value
+            continue
+        unseal(row_key, value)
+        below = lead + piece[:PIECE]
+        in_target = rest.startswith(piece[:PIECE])
+        yield from _walk(
+            transaction,
+            tree,
+            bucket_id,
+            deep_node(bucket_id, below, tree),
+            below,
+            rest[PIECE:] if in_target else b"",
+        )
+
+
+def list_keys(
+    transaction: Transaction,
+    bucket_id: int,
+    *,
+    prefix: str,
+    delimiter: str,
+    after: str,
+    limit: int,
+    is_inside: bool = False,
+    ends_inside: bool = False,
+) -> KeyPage:
+    """The first ``limit`` entries greater than ``after``: keys, and common prefixes in place of what they hold.
+
+    Keys whose current version is a delete marker do not count, for a common prefix neither. ``is_inside``: the page
+    before ended early at ``after``. ``ends_inside``: this one may do so within a common prefix; who cannot say so to the
+    next page has to know whether there is a key in it.
+    """
+    found: list[tuple[bytes, bytes, bytes]] = []
+    common_prefixes: list[str] = []
+    if limit <= 0:
+        return KeyPage(objects=[], common_prefixes=[], last=None, truncated=False)
+    start, cut = prefix.encode(), delimiter.encode()
+    target = first_target(start, b"" if is_inside else cut, after.encode())
+    last: bytes | None = None
+    truncated = ends_early = False
+    left = limit
+    markers_left = _MARKERS_MAX
+    while target is not None:
+        rows = rows_under(transaction, bucket_id, start, target)
+        target = None
+        for row in rows:
+            key = row[0]
+            if is_marker_row(row[2]):
+                unseal(row[1], row[2])
+                markers_left -= 1
+                if markers_left < 0 and (ends_inside or not cut or key.find(cut, len(start)) < 0):
+                    last = key
+                    truncated = ends_early = True
+                    break
+                continue
+            if not left:
+                truncated = True
+                break
+            left -= 1
+            if cut and (last := common_prefix(row, start, cut)) is not None:
+                common_prefixes.append(last.decode())
+                target = successor(last)
+                break
+            last = key
+            found.append(row)
+    return KeyPage(
+        objects=decode_listed(found),
+        common_prefixes=common_prefixes,
+        last=None if last is None else last.decode(),
+        truncated=truncated,
+        ends_early=ends_early,
+    )
+
+
+def first_target(prefix: bytes, delimiter: bytes, after: bytes) -> bytes | None:
+    """Where the walk starts: past ``after``, and past its whole group when a common prefix holds it."""
+    if not after or after < prefix:
+        return prefix
+    if delimiter and after.startswith(prefix):
+        end = after.find(delimiter, len(prefix))
+        if end >= 0:
+            return successor(after[: end + len(delimiter)])
+    return after + b"\x00"

@@ -1,0 +1,206 @@
+"""Accounts and access keys through the log: what `sos account` and `sos key` ask the admin listener for."""
+
+from __future__ import annotations
+
+import hmac
+import re
+
+from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import NotYet, Unavailable
+from sos.catalog.schema.commands import (
+    CreateAccessKey,
+    CreateAccount,
+    RevokeAccessKey,
+    RotateRootKey,
+)
+from sos.catalog.schema.model import (
+    CANONICAL_ID,
+    AccessKeyId,
+    AccessKeyRecord,
+    AccountId,
+    account_number,
+)
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.views import View
+from sos.cluster.bootstrap.formation_record import rotated_access_key
+from sos.node.replica import Member
+from sos.node.root_key_sync import RootKey
+
+_SECRET_BYTES = 30
+_PAGE_ROWS = 100  # Raft shares this loop: all of 6,000 keys at once cost an election
+_NUMBER = re.compile("[0-9]{12}")
+
+
+class AccessKeys:
+    """Lists, creates and revokes access keys. Every answer follows a barrier or a commit."""
+
+    def __init__(self, member: Member, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
+        self._member = member
+        self._ids = ids
+        self._clock = clock
+        self._root_key = root
+
+    def root_key(self) -> AccessKeyRecord:
+        """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
+        return self._root_key.current()
+
+    async def catch_up(self) -> bool:
+        """Wait until the catalog has every acknowledged change. False: no majority answered."""
+        return await self._member.passes_barrier()
+
+    async def list_accounts(self, after: str) -> list[AccountRow]:
+        """A page, by number; the first one begins with the root account. Raises: Unavailable."""
+        with await self._current_view() as view:
+            accounts = view.accounts(after=after, limit=_PAGE_ROWS)
+        rows = [_account_row(account.name, account.account) for account in accounts]
+        return rows if after else [self._root(), *rows]
+
+    async def create_account(self, name: str) -> AccountRow:
+        """The account of this name, made if it is not there. Raises: ValueError, Unavailable, OutcomeUnknown."""
+        if name == ROOT_ACCOUNT:
+            return self._root()
+        account = self._id_of(name)
+        row = _account_row(name, account)
+        if await self._numbered(row.number) is None:
+            await self._member.propose(
+                CreateAccount(account=account, name=name, created_ms=self._clock.wall_ms())
+            )
+        if await self._numbered(row.number) != row:
+            raise ValueError(f"an account cannot have this name, its number is taken: {name}")
+        return row
+
+    def _root(self) -> AccountRow:
+        return _account_row(ROOT_ACCOUNT, AccountId(self._member.record.owner_id))
+
+    def _id_of(self, name: str) -> AccountId:
+        """Made from the name: no two accounts have the same, whoever makes them at the same time."""
+        secret = self._member.record.token_secret
+        return AccountId(hmac.digest(secret, b"account " + name.encode(), "sha256").hex())
+
+    async def _numbered(self, number: str) -> AccountRow | None:
+        """Raises: Unavailable."""
+        if number == self._root().number:
+            return self._root()
+        with await self._current_view() as view:
+            found = view.account(number)
+        return None if found is None else _account_row(found.name, found.account)
+
+    async def list_keys(self, after: str) -> list[KeyRow]:
+        """A page, by id. Raises: Unavailable."""
+        with await self._current_view() as view:
+            return [_key_row(view, key) for key in view.access_keys(after=after, limit=_PAGE_ROWS)]
+
+    async def _current_view(self) -> View:
+        """Raises: Unavailable."""
+        if not await self._member.is_ready():
+            raise Unavailable("no majority confirmed a leader")
+        return self._member.store.view()
+
+    async def create(self, limits: KeyLimits) -> tuple[str, str]:
+        """A new access key and its secret. Raises: ValueError (no such account), Unavailable, OutcomeUnknown."""
+        return await self._create(limits, await self._find_account(limits.account))
+
+    async def _create(
+        self, limits: KeyLimits | AccessKeyRecord, account: AccountId
+    ) -> tuple[str, str]:
+        access = AccessKeyId("SOS" + self._ids.random_bytes(8).hex().upper())
+        secret = self._ids.random_bytes(_SECRET_BYTES).hex()
+        result = await self._propose(
+            "a key with --access write" if limits.objects_only else "this key",
+            CreateAccessKey(
+                access_key=access,
+                secret_key=secret,
+                created_ms=self._clock.wall_ms(),
+                name=limits.name,
+                read_only=limits.read_only,
+                objects_only=limits.objects_only,
+                buckets=limits.buckets,
+                prefixes=limits.prefixes,
+                account=account,
+            ),
+        )
+        assert not isinstance(result, Rejection), "the id is random, and accounts are for ever"
+        return access, secret
+
+    async def _find_account(self, name: str) -> AccountId:
+        """By number, canonical id or name, in this order: a name may look like either. Raises: ValueError, Unavailable."""
+        if name == ROOT_ACCOUNT:
+            return AccountId("")
+        numbers = [name] if _NUMBER.fullmatch(name) else []
+        if CANONICAL_ID.fullmatch(name):
+            numbers.append(account_number(AccountId(name)))
+        for number in (*numbers, account_number(self._id_of(name))):
+            row = await self._numbered(number)
+            if row is not None and name in (row.name, row.number, row.canonical_id):
+                return AccountId("" if row == self._root() else row.canonical_id)
+        raise ValueError(f"there is no account {name}: sos account create makes one")
+
+    async def rotate(self, access_key: str) -> tuple[str, str] | None:
+        """A new key with the limits of an old one, which stays; None: there is none, or it is a root key.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
+        with await self._current_view() as view:
+            old = view.access_key(AccessKeyId(access_key))
+        if old is None or old.root or not old.enabled:
+            return None
+        return await self._create(old, old.account)
+
+    async def rotate_root(self, replaces: str) -> tuple[str, str] | None:
+        """Replace the root key ``replaces`` by a new pair. None: another rotation came first.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
+        secret = self._ids.random_bytes(_SECRET_BYTES).hex()
+        access = rotated_access_key(self._member.record, secret)
+        result = await self._propose(
+            "rotating the root key",
+            RotateRootKey(
+                access_key=access,
+                secret_key=secret,
+                created_ms=self._clock.wall_ms(),
+                replaces=AccessKeyId(replaces),
+            ),
+        )
+        if isinstance(result, Rejection):
+            return None
+        # A follower gets the result before it applies the entry. The caller's next command may
+        # read root-keys here.
+        await self.catch_up()
+        self._root_key.refresh()
+        return access, secret
+
+    async def _propose(self, what: str, command: CreateAccessKey | RotateRootKey) -> Result:
+        """Raises: Unavailable, which names ``what`` if a member is too old; OutcomeUnknown."""
+        try:
+            return await self._member.propose(command)
+        except NotYet as error:
+            raise NotYet(
+                f"{what} needs every member to run this release, and nothing was changed: upgrade "
+                "or start the members that `sos status` shows as older or not reachable"
+            ) from error
+
+    async def revoke(self, access_key: str) -> bool:
+        """False when there is no such key. Raises: Unavailable, OutcomeUnknown."""
+        result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
+        return not isinstance(result, Rejection)
+
+
+def _key_row(view: View, key: AccessKeyRecord) -> KeyRow:
+    account = view.account(account_number(key.account)) if key.account else None
+    return KeyRow(
+        access_key=key.access_key,
+        root=key.root,
+        enabled=key.enabled,
+        name=key.name,
+        read_only=key.read_only,
+        objects_only=key.objects_only,
+        buckets=key.buckets,
+        prefixes=key.prefixes,
+        account=ROOT_ACCOUNT if account is None else account.name,
+    )
+
+
+def _account_row(name: str, account: AccountId) -> AccountRow:
+    return AccountRow(name=name, canonical_id=account, number=account_number(account))

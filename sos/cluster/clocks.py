@@ -1,0 +1,33 @@
+"""What the wall clocks of the members say together. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from sos.base.limits import CLOCK_SKEW_S_MAX
+from sos.catalog.schema.model import NodeId
+from sos.raft.members import MemberList
+
+
+def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:
+    """The latest time that ``majority`` of these clocks have reached; None if there are fewer."""
+    latest = sorted(clocks_ms, reverse=True)
+    return latest[majority - 1] if len(latest) >= majority else None
+
+
+def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
+    """Whether half of these clocks, or more, are far from ``own_ms`` (decision 107)."""
+    far = sum(abs(ms - own_ms) > CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
+    return far > 0 and 2 * far >= len(clocks_ms)
+
+
+def unchecked_clocks(
+    clocks_ms: Mapping[NodeId, int], members: MemberList, rest: MemberList
+) -> list[NodeId]:
+    """Those whose clocks are far ahead of the time of ``members``, if they would be a majority of ``rest``."""
+    now_ms = time_of_majority(clocks_ms.values(), members.majority)
+    if now_ms is None:
+        return []
+    far_ms = now_ms + CLOCK_SKEW_S_MAX * 1000
+    ahead = [node for node, ms in clocks_ms.items() if node in rest.nodes and ms > far_ms]
+    return ahead if len(ahead) >= rest.majority else []

@@ -1,0 +1,43 @@
+"""The member list as Raft has it, as the catalog has it, and as gateways see it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from sos.catalog.schema import model
+from sos.catalog.schema.model import NodeId
+from sos.link.protocol import MemberState
+from sos.raft.members import Member, MemberList
+
+
+def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberList:
+    """The catalog's list in Raft's form and order."""
+    rows = [
+        Member(
+            node=member.node,
+            address=member.address,
+            blob_address=member.blob_address,
+            s3_address=member.s3_address,
+            leaving=member.leaving,
+        )
+        for member in members
+    ]
+    return MemberList(members=tuple(sorted(rows, key=lambda row: row.node)), epoch=epoch)
+
+
+def member_states(
+    members: MemberList, *, own: NodeId, connected: Collection[str]
+) -> tuple[MemberState, ...]:
+    """What gateways see; a node always reaches itself."""
+    return tuple(
+        MemberState(
+            node=NodeId(member.node),
+            name=member.name,
+            address=member.address,
+            blob_address=member.blob_address,
+            s3_address=member.s3_address,
+            is_reachable=member.node == own or member.node in connected,
+            is_voter=not member.leaving,
+        )
+        for member in members.members
+    )

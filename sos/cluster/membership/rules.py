@@ -1,0 +1,580 @@
+"""Whether a change of the members is sound, what comes next for it, and what to tell. Pure.
+
+A change is the state that is wanted, not a step: each turn, whoever leads derives the next step from the list in
+force. So nothing is lost with the command, the node it asks, or the leader, and a change that is done is "already".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from sos.catalog.schema.model import NodeId
+from sos.cluster.clocks import unchecked_clocks
+from sos.cluster.membership.addresses import is_out_of_reach, move_advice, moved
+from sos.cluster.membership.change_types import Action, Change, ChangeAnswer, ChangeState
+from sos.cluster.membership.join_candidates import Newcomer
+from sos.cluster.membership.promotion import (
+    HandOver,
+    ProposeList,
+    Situation,
+    Step,
+    Wait,
+    clear_place,
+    comes_back,
+    let_in,
+)
+from sos.raft.members import Member, MemberList
+
+_NEAR_ENTRIES: Final = 1000
+_GONE_S: Final = 60.0  # without a word: more than a restart
+_IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, mend that, or stop it"
+_BEING_APPLIED: Final = "the last change of members is being applied"
+_COMES_BACK: Final = "lost its disk, and started again it comes back by itself"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verdict:
+    """``step``: what the leader does next for it; None: nothing is left, or nothing can be done."""
+
+    answer: ChangeAnswer
+    step: Step | None = None
+
+
+def judge(change: Change, situation: Situation) -> Verdict:
+    """Where ``change`` is, and its next step."""
+    verdict = _judge(change, situation)
+    if isinstance(verdict.step, ProposeList | HandOver) and not situation.may_change:
+        wait = Wait(reason=f"{change} goes on when the last change is stored")
+        return replace(verdict, step=wait)
+    return verdict
+
+
+def _judge(change: Change, situation: Situation) -> Verdict:
+    if change.action is Action.ADD:
+        return _judge_add(change.name, change.address, situation)
+    if change.action is Action.REMOVE:
+        return _judge_removal(change, situation)
+    if change.action is Action.MOVE:
+        return _judge_move(change, situation)
+    return _judge_replace(change, situation)
+
+
+def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
+    owner = _owner_of(address, situation, other_than=name)
+    if owner is not None:
+        return _refused(
+            f"{address} is the address of {owner}: every member has an address of its own"
+        )
+    member = member_of(situation, name)
+    if member is not None:
+        return _judge_listed(member, address, situation)
+    newcomer = _newcomer_of(situation, name)
+    if newcomer is None:
+        return _judge_absent(name, address, situation)
+    if newcomer.address != address:
+        return _refused(f"{name} says that its address is {newcomer.address}, not {address}")
+    step = let_in(newcomer, situation)
+    if isinstance(step, ProposeList):
+        return _working(f"{name} is to become a member", step)
+    assert isinstance(step, Wait)
+    if step.needs_person:
+        return _stuck(step.reason, step)
+    copy = situation.catalog_copies.get(newcomer.node)
+    eta_s = situation.eta_s.get(newcomer.node) if copy is None else copy.eta_s
+    return _working(step.reason, step, eta_s=eta_s)
+
+
+def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
+    """To be added, and not here: the leader dials it, to find out why."""
+    where = f"{name} at {address}"
+    absent = situation.absent.get(name)
+    if absent is None or absent.address != address:
+        return _stuck(f"waiting for {where} to connect")
+    if absent.is_hopeless:
+        return _refused(f"{where}: {absent.why}")
+    return _stuck(f"waiting for {where} to connect: {absent.why}")
+
+
+def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict:
+    """To be added, and in the list."""
+    name, node = member.name, NodeId(member.node)
+    if member.address != address:
+        return _refused(
+            f"{name} is a member with the address {member.address}, not {address}: {move_advice(member, address)}"
+        )
+    if member.leaving:
+        step = ProposeList(
+            members=situation.members.with_member(replace(member, leaving=False)),
+            why=f"{name} stays",
+        )
+        return _working(f"{name} is to stay: its mark as leaving is to be taken back", step)
+    if node in situation.in_sync and situation.may_change:
+        return _done(f"{name} at {address} is a member and in sync{_lost(node, situation)}")
+    if node not in situation.connected:
+        return _stuck(_why_away(member, situation))
+    owed = situation.blobs_owed.get(node)
+    but = _but(MemberList(members=(member,)), situation)
+    text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
+    if node in situation.disk_full or (owed and node in situation.disk_low):
+        return _stuck(text + _stopped_writes(member, situation))
+    if node in situation.failing:
+        return _stuck(
+            f"{name} is a member, but its resync keeps failing: {situation.failing[node]}"
+        )
+    if owed is None:
+        text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
+        return _working(text, eta_s=situation.eta_s.get(node))
+    holders = [one for one, held in situation.held_alone.items() if held]
+    if holders and owed == situation.unreachable_blobs:
+        text = f"{name} is a member; it lacks {owed} blobs until {_names(holders)} can be reached"
+        silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
+        return _done(text) if silent_s >= _GONE_S and situation.may_change else _working(text)
+    progress = {"blobs owed": owed} if owed else {}
+    return _working(text, progress=progress, eta_s=situation.eta_s.get(node))
+
+
+def _stopped_writes(new: Member, situation: Situation) -> str:
+    """The end of a line, if the larger quorum that came with ``new`` is not reached."""
+    members = situation.members
+    if situation.takes_blobs(members) or not situation.takes_blobs(members.without(new.node)):
+        return ""
+    return f"; writes are refused while {situation.hindrances(members)}: make room, or `sos member remove {new.name}`"
+
+
+def _why_away(member: Member, situation: Situation) -> str:
+    """An empty node may run in its place."""
+    newcomer = _newcomer_of(situation, member.name)
+    if newcomer is None:
+        return f"{member.name} is a member; waiting for it to connect"
+    step = clear_place(member, newcomer, situation)
+    return step.reason if isinstance(step, Wait) else step.why
+
+
+def _judge_remove(change: Change, situation: Situation) -> Verdict:
+    name = change.name
+    member = member_of(situation, name)
+    if member is None:
+        if any(one.name == name and one.asks for one in situation.newcomers.values()):
+            return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
+        # A list without it may be in force before its removal is in the catalog.
+        if not situation.may_change:
+            return _working(_BEING_APPLIED)
+        if _was_removed(name, situation):
+            return _done(f"{name} is no member{_two_left(situation)}")
+        return _refused(_unknown(name, situation))
+    rest = situation.members.without(member.node)
+    if not rest.members:
+        return _refused(f"{name} is the last member: stop it, and the cluster is gone")
+    obstacle = _no_majority(rest, situation)
+    if obstacle is not None and not member.leaving:
+        return _refused(f"without {name} no majority would work: {obstacle}")
+    if obstacle is not None:
+        return _working(f"{name} is leaving; {obstacle}")
+    if ahead := unchecked_clocks(situation.clocks_ms, situation.members, rest):
+        behind = [node for node in situation.clocks_ms if node not in ahead]
+        text = (
+            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of {_names(behind)}: without {name}, "
+            "lifecycle rules and locks would go by the later time; set the clock that is wrong"
+        )
+        return _working(text, Wait(reason=text)) if member.leaving else _refused(text)
+    healing = [
+        one.name
+        for one in situation.newcomers.values()
+        if comes_back(one.name, situation) and member_of(situation, one.name) is None
+    ]
+    if healing:  # counted in no list now: without this member the others could be one disk
+        text = f"{healing[0]} lost its disk and is being admitted again; {name} is removed after that{_IF_STUCK}"
+        return _working(text, Wait(reason=text))
+    if situation.leader == member.node:
+        return _hand_over(member, rest, situation)
+    if not member.leaving:
+        return _mark(member, rest, change.lost, situation)
+    return _see_out(member, rest, change.lost, situation)
+
+
+def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+    """From its mark on it counts for no new blob, and still for the size of the quorum (protocols.md 3.6).
+
+    Of four, the three others are needed until it is gone: if one of them takes no blob, that must be a matter of moments.
+    """
+    name = member.name
+    if _may_hold_more(member, rest, situation):
+        text = f"{name} is compared first: it may have blobs that others lack"
+        return _working(text, Wait(reason=text))
+    kept = _is_kept(member, lost, situation) or _is_looking(member, rest, situation)
+    if kept is not None:
+        return kept
+    marked = situation.members.with_member(replace(member, leaving=True))
+    copying = [NodeId(m.node) for m in rest.members if _may_get_more(NodeId(m.node), situation)]
+    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.majority:
+        text = (
+            f"{name} leaves once more of the others hold every blob: writes would stop until then, for "
+            f"{situation.hindrances(rest)}"
+        )
+        etas = [situation.eta_s[node] for node in copying if node in situation.eta_s]
+        return _working(text, Wait(reason=text), eta_s=max(etas, default=None))
+    step = ProposeList(members=marked, why=f"{name} is leaving")
+    return _working(f"{name} is to be marked as leaving", step)
+
+
+def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
+    """Why ``member`` stays for now: it may have what the others lost unnoticed. None: the last look at them is over."""
+    look, staying = situation.look, [NodeId(one.node) for one in rest.members]
+    names = _names(staying)
+    if look.is_due:
+        text = f"the copies of {names} are looked through before {member.name} leaves"
+        return _working(text, Wait(reason=text, looks_at=frozenset(staying)))
+    if look.unrepaired:
+        text = (
+            f"{names} makes its bad copies again before {member.name} leaves{_but(rest, situation)}"
+        )
+        return _working(text, Wait(reason=text), {"bad copies": look.unrepaired})
+    if look.read_mib is not None:
+        text = (
+            f"{names} reads all its copies before {member.name} leaves: they will be the only ones"
+        )
+        return _working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
+    if look.trouble is not None:
+        return _refused(
+            f"{names} could not read all its copies, and they would be the only ones ({look.trouble}): mend that, see "
+            "that `sos scrub --now` finds nothing, then repeat this"
+        )
+    return None
+
+
+def _may_get_more(node: NodeId, situation: Situation) -> bool:
+    """Whether it lacks, for all that is known, a blob that somebody within reach has."""
+    owed = situation.blobs_owed.get(node)
+    has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
+    return node not in situation.in_sync and not has_all
+
+
+def _is_kept(member: Member, lost: int, situation: Situation) -> Verdict | None:
+    """Why ``member``, which is away, stays: for what only it has. None: it may go, or that is not counted yet."""
+    node, name = NodeId(member.node), member.name
+    if node in situation.connected:
+        return None
+    away_s = situation.unreachable_s.get(node, 0.0)
+    count = situation.held_alone.get(node)
+    if count is None:
+        text = f"{name} cannot be reached: what only it has is being counted"
+        is_new = away_s < situation.away_s_min and not member.leaving
+        return _working(text, Wait(reason=text)) if is_new else None
+    if count <= lost:
+        return None
+    others = [one for one, held in situation.held_alone.items() if held and one != node]
+    here = _newcomer_of(situation, name)
+    do = "start it" + (", and its removal goes on" if member.leaving else "")
+    if here is not None:  # under a new incarnation, perhaps with its old blobs
+        do = f"let it in again with `sos member add {name}={member.address}`, for it may have kept them"
+    text = (
+        f"{count} blobs are only on {_names([node, *others])}, which cannot be reached: {do}; if the disk of {name} is "
+        f"lost for good, repeat this with `--lost {count}`"
+    )
+    if away_s < (_GONE_S if member.leaving else situation.away_s_min):
+        return _working(text, Wait(reason=text))
+    return replace(_refused(text), step=Wait(reason=text))
+
+
+def _may_hold_more(member: Member, rest: MemberList, situation: Situation) -> bool:
+    """Who is leaving is not compared any more, and a copy that the catalog does not know of would go with it."""
+    is_compared = member.node in situation.blobs_owed
+    is_here = member.node in situation.connected
+    owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
+    # A new leader has compared nobody.
+    is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
+    return is_here and not is_compared and (any(owed) or is_unknown)
+
+
+def _hand_over(leader: Member, rest: MemberList, situation: Situation) -> Verdict:
+    """Writes wait while a leader hands over: not before another member has nearly all of the log."""
+    near = situation.commit_index - _NEAR_ENTRIES
+    if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.nodes):
+        return _working(
+            f"{leader.name} leads: it hands over first", HandOver(why=f"{leader.name} is removed")
+        )
+    text = f"{leader.name} leads, and hands over once another member has caught up in the log"
+    return _working(text, Wait(reason=text))
+
+
+def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+    """It goes once each blob that was there at its mark lies on a write quorum of the others (protocols.md 3.6).
+
+    Where a majority of the rest is ``whole``, each has its quorum; blobs named after the mark count the
+    leaving member for nothing. A restart keeps it; without what only it has it goes by the word of a person.
+    """
+    # Others may have gone since the mark.
+    if len(rest.members) == 1 and (looking := _is_looking(member, rest, situation)) is not None:
+        return looking
+    holding = situation.whole & rest.nodes
+    if len(holding) >= rest.majority:
+        text = f"{member.name} is to be removed"
+        return _working(text, ProposeList(members=rest, why=text))
+    kept = _is_kept(member, lost, situation)
+    if kept is not None:
+        return kept
+    is_away = member.node not in situation.connected
+    given_up = situation.held_alone.get(NodeId(member.node), 0) if is_away else 0
+    if 0 < given_up <= lost:
+        text = f"{member.name} is to be removed, and with it {given_up} blobs that only it had"
+        return _working(text, ProposeList(members=rest, why=text))
+    behind = [NodeId(m.node) for m in rest.members if m.node not in holding]
+    owed = [situation.blobs_owed.get(node) for node in behind]
+    names = _names(behind)
+    etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
+    return _working(
+        f"{names} {'gets' if len(behind) == 1 else 'get'} what only {member.name} and too few others hold"
+        + _but(rest, situation),
+        Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
+        {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
+        max(etas, default=None),
+    )
+
+
+def _judge_move(change: Change, situation: Situation) -> Verdict:
+    name, address = change.name, change.address
+    owner = _owner_of(address, situation, other_than=name)
+    if owner is not None:
+        return _refused(
+            f"{address} is the address of {owner}: every member has an address of its own"
+        )
+    member = member_of(situation, name)
+    if member is None:
+        return _move_unlisted(name, address, situation)
+    if member.address == address:
+        if not situation.may_change:
+            return _working(f"{name} is at {address}; waiting for a majority to store that")
+        newcomer = _newcomer_of(situation, name)
+        if newcomer is not None and newcomer.address == address and not member.leaving:
+            return _done(f"{name} is at {address}, and the empty node there takes its place")
+        says = situation.relocated.get(NodeId(member.node))
+        if member.node in situation.connected and (says is None or says.address == address):
+            return _done(f"{name} is at {address}")
+        return _done(f"{name} is at {address}; start it with --listen {address}")
+    if is_out_of_reach(member, address, situation):
+        return _refused(
+            f"{address} is an address that only its own machine reaches: name the one at which the others reach "
+            f"{name}; if all run on one machine, first start it with --listen {address}"
+        )
+    return _working(
+        f"{name} is to move to {address}",
+        ProposeList(
+            members=situation.members.with_member(moved(member, address)),
+            why=f"{name} moves to {address}",
+        ),
+    )
+
+
+def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
+    """One that lost its disk has no entry to change for a while: its next one gets the address that it tells."""
+    if not comes_back(name, situation):
+        return _unlisted(name, situation)
+    newcomer = _newcomer_of(situation, name)
+    if newcomer is not None and newcomer.address == address:
+        return _done(
+            f"{name} runs at {address}; it lost its disk, and is being admitted again there"
+        )
+    now = "is not connected" if newcomer is None else f"runs at {newcomer.address}"
+    return _refused(
+        f"{name} lost its disk, is in no list now, and {now}: start it with --listen {address}, and it is admitted "
+        "there by itself"
+    )
+
+
+def _unlisted(name: str, situation: Situation) -> Verdict:
+    """Who has lost its disk is known only when the list without it is applied."""
+    if not situation.may_change:
+        return _working(_BEING_APPLIED)
+    return _refused(_unknown(name, situation))
+
+
+def _judge_replace(change: Change, situation: Situation) -> Verdict:
+    """First the new one in, then the old one out; one that is gone as soon as the new one votes.
+
+    Else four members would need three for as long as the new one copies, and one more failure would stop all.
+    """
+    removal = _judge_removal(change, situation)
+    is_healing = comes_back(change.name, situation)
+    if member_of(situation, change.name) is None and not is_healing:
+        is_new_in = member_of(situation, change.new) or comes_back(change.new, situation)
+        if removal.answer.state is ChangeState.REFUSED or not is_new_in:
+            return _unlisted(change.name, situation)
+    old, new = member_of(situation, change.name), member_of(situation, change.new)
+    if old is not None and new is not None and not _came_for(old, new, situation):
+        return _refused(
+            f"{new.name} is no new member, so this would only remove {old.name}: start a new node and name that, or "
+            f"`sos member remove {old.name}`"
+        )
+    if old is not None and old.address == change.address:
+        return _refused(
+            f"{change.address} is the address of {old.name}: `sos member remove {old.name}` first, then `sos member add "
+            f"{change.new}={change.address}`; or, if the disk of {old.name} is lost, start the new node as {old.name} with "
+            "an empty directory, and it takes that place by itself"
+        )
+    added = _judge_add(change.new, change.address, situation)
+    if added.answer.state is ChangeState.REFUSED:
+        return added
+    if added.answer.state is ChangeState.WORKING:
+        is_gone = old is not None and (old.leaving or _is_gone(old, change.lost, situation))
+        if is_gone and new is not None and removal.step is not None:
+            return removal
+        if old and new and not is_gone and old.node not in situation.connected:
+            # Whatever keeps the new one: until the silent one is out, it counts for the size of quorums.
+            return replace(added, answer=replace(added.answer, needs_person=False))
+        return added
+    if removal.answer.state is ChangeState.DONE:
+        lost = "" if new is None else _lost(NodeId(new.node), situation)
+        left = _count(len(situation.members.members))
+        back = f"; {change.name} {_COMES_BACK}" if is_healing else ""
+        return _done(
+            f"{change.new} at {change.address} is a member, {change.name} is none: {left}{lost}{back}"
+        )
+    if removal.answer.state is ChangeState.WORKING:
+        # The new one may have been there for long, and meant by mistake: then this only removes the old one.
+        left = _count(sum(member is not old for member in situation.members.members))
+        step = f"{change.new} is a member; without {change.name} there will be {left}: {removal.answer.step}"
+        return replace(removal, answer=replace(removal.answer, step=step))
+    return removal
+
+
+def _came_for(old: Member, new: Member, situation: Situation) -> bool:
+    """Whether ``new`` may have come in to replace ``old``, by this command or by itself: it is the younger member.
+
+    One that lost its disk and came back is young by that alone: then the youngest of the others may have, if it made
+    their number even.
+    """
+    since = situation.since_index
+    new_since, old_since = since.get(NodeId(new.node)), since.get(NodeId(old.node), 0)
+    members = situation.members
+    if comes_back(old.name, situation) and len(members.members) % 2 == 0:
+        others = members.nodes - {old.node, new.node}
+        old_since = min(
+            old_since, max((since.get(NodeId(node), 0) for node in others), default=old_since)
+        )
+    return old.leaving or new_since is None or new_since > old_since
+
+
+def _is_gone(member: Member, lost: int, situation: Situation) -> bool:
+    """By the word of a person, or for its silence."""
+    away_s = situation.unreachable_s.get(NodeId(member.node), 0.0)
+    return away_s >= _GONE_S or (lost > 0 and member.node not in situation.connected)
+
+
+def _judge_removal(change: Change, situation: Situation) -> Verdict:
+    """One that lost its disk stands in no list for a while and comes back by itself: it goes after that.
+
+    Only then does the catalog know that a person removed it.
+    """
+    name = change.name
+    verdict = _judge_remove(change, situation)
+    if member_of(situation, name) is not None or not comes_back(name, situation):
+        return verdict
+    if _newcomer_of(situation, name) is not None:
+        return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
+    if verdict.answer.state is not ChangeState.DONE:
+        return verdict
+    return _done(f"{name} is no member; it {_COMES_BACK}")
+
+
+# --- words --------------------------------------------------------------------------------------------
+def member_of(situation: Situation, name: str) -> Member | None:
+    return next((member for member in situation.members.members if member.name == name), None)
+
+
+def _newcomer_of(situation: Situation, name: str) -> Newcomer | None:
+    return next((one for one in situation.newcomers.values() if one.name == name), None)
+
+
+def _was_removed(name: str, situation: Situation) -> bool:
+    return any(removal.node.partition("@")[0] == name for removal in situation.removals)
+
+
+def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | None:
+    owners = (
+        m.name
+        for m in situation.members.members
+        if address in (m.address, m.blob_address, m.s3_address)
+    )
+    return next((name for name in owners if name != other_than), None)
+
+
+def _no_majority(rest: MemberList, situation: Situation) -> str | None:
+    """Why the members of ``rest`` could commit nothing now, or store no blob where all can; None if they can."""
+    if situation.can_commit(rest) and not situation.stops_writes(rest):
+        return None
+    return f"{situation.hindrances(rest)}, and {rest.majority} of {len(rest.members)} are needed"
+
+
+def _but(members: MemberList, situation: Situation) -> str:
+    """The end of a line about copies, if some of ``members`` can take none."""
+    hindrances = situation.hindrances(members)
+    return f", but {hindrances}" if hindrances else ""
+
+
+def _two_left(situation: Situation) -> str:
+    if len(situation.members.members) != 2:
+        return ""
+    return ". Two members are left: if either fails, nothing is read or written any more"
+
+
+def _count(members: int) -> str:
+    return "1 member" if members == 1 else f"{members} members"
+
+
+def _names(nodes: list[NodeId]) -> str:
+    return ", ".join(node.partition("@")[0] for node in nodes)
+
+
+def _lost(node: NodeId, situation: Situation) -> str:
+    """What ``node`` does not have, for nobody could give it."""
+    count = situation.blobs_lost.get(node)
+    if not count:
+        return ""
+    return f"; it lacks {count} blobs that no member has a good copy of: `sos scrub` lists them"
+
+
+def _unknown(name: str, situation: Situation) -> str:
+    """Why nothing can be done with a name that the list does not have."""
+    newcomer = _newcomer_of(situation, name)
+    if newcomer is not None:
+        return (
+            f"{name} at {newcomer.address} only waits to be admitted: `sos member add {name}={newcomer.address}` lets it in; "
+            "else stop it, or start it with another --listen"
+        )
+    names = ", ".join(member.name for member in situation.members.members)
+    if _was_removed(name, situation):
+        return f"{name} was removed; members are {names}: `sos member add` lets a node in"
+    return f"unknown member {name}; members are {names}"
+
+
+def _working(
+    step_text: str,
+    step: Step | None = None,
+    progress: Mapping[str, int] | None = None,
+    eta_s: float | None = None,
+) -> Verdict:
+    return Verdict(
+        answer=ChangeAnswer(
+            state=ChangeState.WORKING, step=step_text, progress=progress or {}, eta_s=eta_s
+        ),
+        step=step,
+    )
+
+
+def _stuck(step_text: str, step: Wait | None = None) -> Verdict:
+    answer = ChangeAnswer(state=ChangeState.WORKING, step=step_text, needs_person=True)
+    return Verdict(answer=answer, step=step)
+
+
+def _done(reason: str) -> Verdict:
+    return Verdict(answer=ChangeAnswer(state=ChangeState.DONE, reason=reason))
+
+
+def _refused(reason: str) -> Verdict:
+    return Verdict(answer=ChangeAnswer(state=ChangeState.REFUSED, reason=reason))
+
+
+def leaving_of(situation: Situation) -> Member | None:
+    return next((member for member in situation.members.members if member.leaving), None)

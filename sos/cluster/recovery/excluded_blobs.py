@@ -1,0 +1,70 @@
+"""Blobs that only those have whom `sos recover` leaves out: a member votes before it has them (docs/decisions/0040)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Set
+from contextlib import suppress
+
+from sos.base.packing import PackingError
+from sos.catalog.schema.codec import decode_command, decode_entry
+from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
+from sos.catalog.schema.model import BlobBody, BlobId, Body, NodeId
+from sos.catalog.store.views import View
+
+
+def count_left_out(view: View, unapplied: Iterable[bytes], kept: Set[str]) -> int:
+    """How many blobs have holders, and none among ``kept``. ``unapplied``: payloads of the entries after ``view``.
+
+    What those delete, or are refused for, counts all the same: rather too many.
+    """
+    newer = _holders_after(view, unapplied)
+    count = sum(_is_left_out(holders, kept) for holders in newer.values())
+    if any(_has_all(view, NodeId(node)) for node in kept):
+        return count
+    after = b""
+    while page := view.blobs(after):
+        count += sum(one.blob not in newer and _is_left_out(one.holders, kept) for one in page)
+        after = page[-1].blob
+    return count
+
+
+def _is_left_out(holders: Collection[NodeId], kept: Set[str]) -> bool:
+    return bool(holders) and kept.isdisjoint(holders)
+
+
+def _has_all(view: View, node: NodeId) -> bool:
+    """Only of a founder the owed list is known to be complete."""
+    copies = view.member_copies(node)
+    return copies is not None and copies.since_index <= 1 and not copies.blobs_owed
+
+
+def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[NodeId]]:
+    """Of the blobs that these entries name or report."""
+    holders: dict[BlobId, set[NodeId]] = {}
+    for command in _commands(payloads):
+        if isinstance(body := _body_of(command), BlobBody):
+            holders.setdefault(body.blob, set(body.holders))
+        elif isinstance(command, ReportHolders):
+            has_copy = dict.fromkeys(command.gained, True) | dict.fromkeys(command.lost, False)
+            for blob, is_there in has_copy.items():
+                if blob not in holders and (record := view.blob_file(blob)) is not None:
+                    holders[blob] = set(record.holders)
+                if blob in holders:
+                    (holders[blob].add if is_there else holders[blob].discard)(command.node)
+    return holders
+
+
+def _commands(payloads: Iterable[bytes]) -> Iterator[Command]:
+    for payload in payloads:
+        with suppress(PackingError):  # a list of members
+            for operation in decode_entry(payload):
+                with suppress(PackingError):  # apply refuses it, too
+                    yield decode_command(operation.command)
+
+
+def _body_of(command: Command) -> Body | None:
+    if isinstance(command, PutObject | UploadPart):
+        return command.body
+    if isinstance(command, CopyObject) and command.new is not None:
+        return command.new.body
+    return None

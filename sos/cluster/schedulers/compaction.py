@@ -1,0 +1,120 @@
+"""A catalog whose file is mostly free pages is written anew when its disk is low, or nearly (docs/decisions/0097).
+
+LMDB uses the pages of deleted rows again, but never gives them back to the file system, where blobs need them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from sos.base.clock import Clock
+from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Shortage
+from sos.base.failpoints import hit
+from sos.base.telemetry import log
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.environment import LmdbError
+from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
+from sos.host.disk import is_disk_fault
+
+_RETRY_S: Final = 60.0  # each attempt holds up deletes and reads
+
+
+class Compaction:
+    """While it ``is_running`` nothing may be applied: the copy takes the place of what it was made of."""
+
+    def __init__(
+        self, *, store: CatalogStore, disk: DiskWatch, clock: Clock, on_swapped: Callable[[], None]
+    ) -> None:
+        self._store = store
+        self._disk = disk
+        self._clock = clock
+        self._on_swapped = on_swapped
+        self._task: asyncio.Task[None] | None = None
+        self._failed_at = -inf
+        self._live_bytes = 0  # at the last look
+        self._has_handed_over = False
+
+    @property
+    def is_running(self) -> bool:
+        return self._task is not None
+
+    def update(self, hand_over: Callable[[], bool]) -> None:
+        """Once a second. ``hand_over``: asks another member to lead, if this one does; whether it asked."""
+        if not self._is_due():
+            self._has_handed_over = False
+        elif not self._has_handed_over and hand_over():
+            self._has_handed_over = True
+        else:
+            self._task = asyncio.get_running_loop().create_task(self._run())
+            self._task.add_done_callback(self._ended)
+
+    def _is_due(self) -> bool:
+        """The copy fits on the disk and brings writes back; and deletes no longer make it smaller."""
+        if self.is_running or not self._disk.is_tight:
+            return False
+        space = self._store.space()
+        before, self._live_bytes = self._live_bytes, space.live_bytes
+        return (
+            before <= space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
+            and self._disk.is_relieved_by(space.free_bytes)
+            and self._clock.monotonic() - self._failed_at >= _RETRY_S
+        )
+
+    async def wait(self) -> None:
+        """Until no thread reads the catalog for this."""
+        if self._task is not None:
+            await asyncio.wait((self._task,))
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._task = None
+        if not task.cancelled():
+            task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
+
+    async def _run(self) -> None:
+        store = self._store
+        store.commit()
+        file, generation, space = store.compacted_file, store.generation, store.space()
+        why = await self._copy(file)
+        if store.generation != generation:
+            why = "a copy from another member has come meanwhile"
+        elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
+            why = "the disk has filled meanwhile"
+        if why is None:
+            hit("catalog.compact.copied")
+            why = self._swap(file)
+        if why is not None:
+            log.warning("core.catalog.not_compacted", why=why)
+            self._failed_at = self._clock.monotonic()
+            await asyncio.to_thread(file.unlink, missing_ok=True)
+            return
+        log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
+        self._on_swapped()
+
+    async def _copy(self, file: Path) -> str | None:
+        """Why there is no whole and durable copy; None: there is. Raises: FatalStop."""
+        try:
+            await asyncio.to_thread(self._store.copy_snapshot, file)
+        except (Corruption, LmdbError, OSError, Shortage) as error:
+            return _excuse(error, file)
+        return None
+
+    def _swap(self, file: Path) -> str | None:
+        """Why the catalog is as it was; None: it is the copy now. Raises: FatalStop, Corruption, Shortage."""
+        try:
+            point = installed_at(self._store.boundary)
+            self._store.install_snapshot(file, b"" if point is None else encode_point(point))
+        except OSError as error:  # of a look; once something is changed it is a FatalStop
+            return _excuse(error, file)
+        return None
+
+
+def _excuse(error: Exception, file: Path) -> str:
+    """``error`` in words. Raises: FatalStop, if the disk failed."""
+    if is_disk_fault(error):
+        raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
+    return str(error)

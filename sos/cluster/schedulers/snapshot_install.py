@@ -1,0 +1,288 @@
+"""A lagging node gets the state machine by copy: gateway 0 fetches the file, this installs it.
+
+The copy comes from a peer's gateway; the two log entries at its boundary come from that peer's core, which
+alone has the journal (protocols.md 6: the catalog copy carries both entries).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+from sos.base.errors import Corruption, Shortage
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.telemetry import log
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.catalog_store import (
+    CatalogStore,
+    check_snapshot,
+    snapshot_members,
+)
+from sos.cluster.member_list import to_raft_list
+from sos.cluster.messages import encode_hold_log, encode_point_question
+from sos.cluster.schedulers.log_holds import RENEW_S
+from sos.cluster.schedulers.transfer_rate import RecentRate
+from sos.link.snapshot_progress import OWN_DISK_WORDS, CatalogCopy
+from sos.raft.node import RaftNode
+from sos.raft.snapshot import InstallDecision, SnapshotPoint
+
+_RETRY_S: Final = 1.0
+_POINT_S_MAX: Final = 10.0
+_TOLD_S: Final = 10.0  # after a failure; another leader's log may do without a copy
+
+FetchJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
+CancelJob = Callable[[int], None]
+
+
+def encode_point(point: SnapshotPoint) -> bytes:
+    """What is kept beside an installed copy, and what travels between cores."""
+    return pack([point.index, point.term, [list(entry) for entry in point.entries]])
+
+
+def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
+    """Where a catalog stood when it came as a copy; ``boundary`` reads what is kept beside it.
+
+    None if it grew here, or if that has rotted: only a journal that does not fit needs it, and is damage without it.
+    """
+    try:
+        data = boundary()
+        return None if data is None else decode_point(data)
+    except (Corruption, PackingError):
+        return None
+
+
+def is_as_installed(boundary: Callable[[], bytes | None], applied: tuple[int, int]) -> bool:
+    """Whether such a catalog has applied nothing since."""
+    point = installed_at(boundary)
+    return point is not None and (point.index, point.term) == applied
+
+
+def decode_point(data: bytes) -> SnapshotPoint:
+    """Raises: PackingError."""
+    fields = unpack(data)
+    try:
+        index, term, entries, *_ = fields
+        before, last = entries
+        return SnapshotPoint(index=index, term=term, entries=(_entry(before), _entry(last)))
+    except (AssertionError, TypeError, ValueError) as error:
+        raise PackingError("not a snapshot point") from error
+
+
+def _entry(row: list[Any]) -> tuple[bytes, int, int]:
+    command, index, term = row
+    if type(command) is not bytes or type(index) is not int or type(term) is not int:
+        raise TypeError("an entry is (bytes, index, term)")
+    return command, index, term
+
+
+class _Failure(NamedTuple):
+    """Of a fetch."""
+
+    at: float
+    source: NodeId
+    why: str
+
+
+class SnapshotFetch:
+    """At most one fetch at a time, begun when Raft says that its log no longer reaches back far enough."""
+
+    def __init__(
+        self,
+        *,
+        raft: RaftNode,
+        store: CatalogStore,
+        sources: Callable[[], Sequence[NodeId]],
+        start_job: FetchJob,
+        cancel_job: CancelJob,
+    ) -> None:
+        """``sources``: members that are connected."""
+        self._sources = sources
+        self._raft = raft
+        self._store = store
+        self._start_job = start_job
+        self._cancel_job = cancel_job
+        self._loop = asyncio.get_running_loop()
+        self._task: asyncio.Task[None] | None = None
+        self._point: asyncio.Future[SnapshotPoint | None] | None = None
+        self._fetches = 0
+        # By who led; a fetch counts as one until it was of use.
+        self._failures: Counter[NodeId] = Counter()
+        self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
+        self._job_id: int | None = None
+        self._bytes = (0, 0)  # of the fetch that runs: done, and in all
+        self._rate = RecentRate(self._loop.time())
+        self._failure: _Failure | None = None  # of the last fetch
+        self.installed: Callable[[], None] = lambda: None  # told after an installation
+
+    @property
+    def is_running(self) -> bool:
+        return self._task is not None
+
+    def progress(self) -> CatalogCopy | None:
+        """How far the copy is that this node needs; also between two attempts."""
+        if self._running is not None:
+            _, source = self._running
+            counts = (*self._bytes, round(self._rate.bytes_s(self._loop.time())))
+        elif (failure := self._recent_failure()) is not None:
+            source, counts = failure.source, (0, 0, 0)
+        else:
+            return None
+        why = "" if self._failure is None else self._failure.why
+        return CatalogCopy(source.partition("@")[0], *counts, why)
+
+    def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
+        """A running job said how far it is."""
+        if job_id != self._job_id:
+            return
+        if self._failure is not None and OWN_DISK_WORDS in self._failure.why:
+            self._failure = None  # a job reports only once it has found room
+        if not self._bytes[1]:  # the wait for the source says nothing of the link
+            self._rate = RecentRate(self._loop.time())
+        self._bytes = (values["bytes_done"], values["bytes_total"])
+        self._rate.note(values["bytes_done"], self._loop.time())
+
+    def warnings(self) -> list[str]:
+        """Why this node stays behind, while it tries again."""
+        if (failure := self._recent_failure()) is None:
+            return []
+        return [
+            f"this node needs a copy of the catalog, and got none from {failure.source.partition('@')[0]} ({failure.why}): "
+            'if room is lacking, see docs/operations.md, "Disks"'
+        ]
+
+    def _recent_failure(self) -> _Failure | None:
+        failure = self._failure
+        return failure if failure and self._loop.time() - failure.at <= _TOLD_S else None
+
+    def need(self, leader: NodeId, index: int) -> None:
+        """Called by Raft: ``leader`` no longer has what this node lacks.
+
+        It is asked first. After a failure the others take turns with it: its catalog may have rotted, or its disk be full.
+        """
+        sources = [leader, *(node for node in self._sources() if node != leader)]
+        if self._running is not None and self._job_id is not None:
+            led, source = self._running
+            if led != leader or source not in sources:
+                self._cancel_job(self._job_id)  # paused, it would be waited for
+        if self._task is None:
+            source = sources[self._failures[leader] % len(sources)]
+            log.info("core.snapshot.needed", peer=source, index=index)
+            self._task = self._loop.create_task(self._run(leader, source))
+            self._task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._task = None
+        if not task.cancelled():
+            task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
+
+    async def _run(self, leader: NodeId, source: NodeId) -> None:
+        self._fetches += 1
+        self._running, self._bytes = (leader, source), (0, 0)
+        self._failure = self._recent_failure()
+        # One has the entries at the boundary of the copy, the other those behind it.
+        holders = sorted({source, leader})
+        holding = self._loop.create_task(self._hold_log(holders, self._fetches))
+        is_installed = False
+        try:
+            is_installed = await self._fetch_and_install(leader, source)
+        finally:
+            self._running = None
+            holding.cancel()
+            if not is_installed:
+                self._tell_hold(holders, 0)
+        if is_installed:
+            self._failures.clear()
+        else:
+            await asyncio.sleep(_RETRY_S)  # Raft asks again
+
+    async def _hold_log(self, holders: Sequence[NodeId], fetch: int) -> None:
+        while True:
+            self._tell_hold(holders, fetch)
+            await asyncio.sleep(RENEW_S)
+
+    def _tell_hold(self, holders: Sequence[NodeId], fetch: int) -> None:
+        for node in holders:
+            self._raft.send_app(node, encode_hold_log(fetch))
+
+    async def _fetch_and_install(self, leader: NodeId, peer: NodeId) -> bool:
+        done: asyncio.Future[tuple[bool, dict[str, Any]]] = self._loop.create_future()
+
+        def ended(is_done: bool, values: dict[str, Any]) -> None:
+            if not done.done():
+                done.set_result((is_done, values))
+
+        self._job_id = self._start_job("fetch_snapshot", {"peer": peer}, ended)
+        if self._job_id is None:
+            return False  # no gateway yet
+        self._failures[leader] += 1
+        is_done, values = await done
+        self._job_id = None
+        if not is_done:
+            log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
+            return self._fail(peer, str(values.get("error")))
+        path = values["path"]
+        try:
+            return await self._install(peer, path)
+        finally:
+            await asyncio.to_thread(_remove, path)
+
+    async def _install(self, peer: NodeId, path: str) -> bool:
+        """Whether the copy was of use."""
+        try:
+            copy = await asyncio.to_thread(check_snapshot, path)
+            copied = await asyncio.to_thread(snapshot_members, path)
+        except Corruption as error:
+            log.error("core.snapshot.damaged", peer=peer, why=str(error))
+            return self._fail(peer, str(error))
+        except Shortage as error:
+            log.warning("core.snapshot.failed", peer=peer, why=str(error))
+            return self._fail(peer, str(error))
+        point = await self._ask_point(peer, copy.index)
+        if point is None or (point.index, point.term) != (copy.index, copy.term):
+            log.warning("core.snapshot.detached", peer=peer, index=copy.index)
+            return self._fail(peer, "its source did not give the log entries at which it stands")
+        self._failure = None
+        decision = self._raft.install(
+            point,
+            to_raft_list(copied.members, epoch=copied.epoch),
+            lambda: _swap(self._store, path, point),
+        )
+        log.info("core.snapshot.installed", index=point.index, decision=decision.value)
+        if decision is InstallDecision.INSTALL:
+            self.installed()
+        return decision is not InstallDecision.IGNORE
+
+    def _fail(self, source: NodeId, why: str) -> Literal[False]:
+        self._failure = _Failure(self._loop.time(), source, why)
+        return False
+
+    async def _ask_point(self, peer: NodeId, index: int) -> SnapshotPoint | None:
+        self._point = self._loop.create_future()
+        if not self._raft.send_app(peer, encode_point_question(index)):
+            return None
+        try:
+            async with asyncio.timeout(_POINT_S_MAX):
+                return await self._point
+        except TimeoutError:
+            return None
+        finally:
+            self._point = None
+
+    def take_point(self, data: bytes) -> None:
+        """The peer's answer; empty: its log no longer has the point. Raises: PackingError."""
+        point = decode_point(data) if data else None
+        if self._point is not None and not self._point.done():
+            self._point.set_result(point)
+
+
+def _remove(path: str) -> None:
+    """What was not installed is of no use; what was has another name by now."""
+    if os.path.lexists(path):
+        os.unlink(path)
+
+
+def _swap(store: CatalogStore, path: str, point: SnapshotPoint) -> None:
+    store.install_snapshot(path, encode_point(point))

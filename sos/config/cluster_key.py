@@ -1,0 +1,91 @@
+"""The spellings of one cluster key, and which spelling to present to each peer. Pure.
+
+Release 0.2.0 used the key as it found it, including a byte order mark in a key file or blanks
+around SOS_CLUSTER_KEY. A node therefore presents its key as it found it, which keeps a running
+cluster connected during an upgrade. It also accepts the plain and the marked spelling, and falls
+back to them when a peer rejects the first.
+"""
+
+from __future__ import annotations
+
+import io
+from dataclasses import dataclass
+from typing import Final
+
+from sos.base.text_input import BYTE_ORDER_MARK, decode_text, trim
+
+CLUSTER_KEY_CHARS_MIN: Final = 16
+_KEY_CHARS_MAX: Final = 4096  # the rest of a key file is not part of the key
+_PEERS_MAX: Final = 256  # unauthenticated callers choose their own names
+
+
+def key_from_file(content: bytes) -> str:
+    """The key in a key file, in the spelling that a node presents first. Raises: ValueError."""
+    try:
+        return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8").read(_KEY_CHARS_MAX).strip()
+    except UnicodeDecodeError:
+        return decode_text(content)[:_KEY_CHARS_MAX].strip()
+
+
+def plain_key(key: str) -> str:
+    """The key without what an editor or shell added. All spellings of a key give the same result.
+
+    NUL characters come from a UTF-16 file without a byte order mark, which is also valid UTF-8.
+    """
+    plain = trim(key.replace("\0", ""))
+    return plain if len(plain) >= CLUSTER_KEY_CHARS_MIN else key
+
+
+def _spellings(key: bytes) -> tuple[bytes, ...]:
+    try:
+        plain = plain_key(key.decode())
+    except UnicodeDecodeError:  # the random key of a node that was given none
+        return (key,)
+    return tuple(dict.fromkeys((key, plain.encode(), (BYTE_ORDER_MARK + plain).encode())))
+
+
+@dataclass(slots=True)
+class _Choice:
+    index: int = 0
+    rejections: int = 0  # since the last successful handshake
+    is_confirmed: bool = False
+
+
+class KeyRing:
+    """Every spelling of the cluster key, and the spelling to present to each peer next."""
+
+    def __init__(self, key: bytes) -> None:
+        self.spellings = _spellings(key)
+        self._choices: dict[str, _Choice] = {}
+
+    def choose(self, peer: str) -> bytes:
+        """The spelling to present to ``peer``."""
+        return self.spellings[self._choices[peer].index if peer in self._choices else 0]
+
+    def confirm(self, peer: str, key: bytes) -> None:
+        """Record that ``peer`` proved the spelling ``key``."""
+        choice = self._choice(peer)
+        choice.index, choice.rejections, choice.is_confirmed = self.spellings.index(key), 0, True
+
+    def reject(self, peer: str, key: bytes) -> bool:
+        """Move on to the next spelling. Returns whether ``peer`` has not rejected them all yet."""
+        choice = self._choice(peer)
+        if self.spellings[choice.index] == key:  # concurrent attempts count once
+            choice.index = (choice.index + 1) % len(self.spellings)
+            choice.rejections += 1
+            choice.is_confirmed = False
+        return choice.rejections < len(self.spellings)
+
+    def abandon(self, peer: str, key: bytes) -> None:
+        """Record that ``peer`` hung up without a proof, which may be a rejection or a timeout.
+
+        A peer that has proved this node's own spelling keeps it.
+        """
+        choice = self._choice(peer)
+        if not (choice.is_confirmed and choice.index == 0):
+            self.reject(peer, key)
+
+    def _choice(self, peer: str) -> _Choice:
+        if peer not in self._choices and len(self._choices) >= _PEERS_MAX:
+            del self._choices[next(iter(self._choices))]
+        return self._choices.setdefault(peer, _Choice())

@@ -1,0 +1,50 @@
+"""The format of DATA/root-keys, the file that holds the current root key pair."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, field
+from typing import Final
+
+from sos.base.text_input import decode_text
+
+FILE_NAME: Final = "root-keys"
+ACCESS_VARIABLE: Final = "SOS_ROOT_ACCESS_KEY"
+SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a variable
+_FILE_BYTES_MAX: Final = 1024 * 1024
+_ASSIGNMENT: Final = re.compile(r"\s*(?:export\s+)?(\w+)\s*=(.*)")
+_QUOTED: Final = re.compile(r"""(["'])(.*)\1(?:\s+#.*)?""")
+
+
+@dataclass(frozen=True, slots=True)
+class RootPair:
+    """A root access key and its secret."""
+
+    access_key: str
+    secret_key: str = field(repr=False)
+
+
+def render_file(pair: RootPair) -> bytes:
+    """The content of ``root-keys``. The secret is quoted only if it would be misread otherwise."""
+    secret = pair.secret_key
+    if _unquoted(secret) != secret:
+        secret = f"'{secret}'"
+    return f"{ACCESS_VARIABLE}={pair.access_key}\n{SECRET_VARIABLE}={secret}\n".encode()
+
+
+def read_file(directory: str) -> RootPair:
+    """Read ``root-keys``, in any Unicode encoding, with or without quotes and ``export``.
+
+    A variable that the file does not set is empty. Raises: OSError, ValueError if it is not text.
+    """
+    with open(os.path.join(directory, FILE_NAME), "rb") as stream:
+        lines = decode_text(stream.read(_FILE_BYTES_MAX)).split("\n")
+    assignments = filter(None, map(_ASSIGNMENT.fullmatch, lines))
+    values = {found[1]: _unquoted(found[2]) for found in assignments}
+    return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))
+
+
+def _unquoted(text: str) -> str:
+    quoted = _QUOTED.fullmatch(text.strip())
+    return text.strip() if quoted is None else quoted[2]

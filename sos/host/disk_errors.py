@@ -1,0 +1,104 @@
+"""What a node remembers of its ends with 74: after one it scrubs, after a second one soon it stays down (faults.md 40).
+
+The note is a hint, written in place and never synced: the disk that failed may not take it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import suppress
+from math import ceil
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Final
+
+from sos.base.errors import EXIT_DISK, StartRefused
+from sos.config.model import Config
+from sos.host.disk import is_no_space, preallocate
+from sos.host.disk_sizes import disk_sizes, free_bytes
+
+SCRUB_NAME: Final = "scrub"  # among the blobs: without this file a pass begins
+_NOTE_NAME: Final = "disk-errors"
+_VERSION: Final = 1
+_OPENED: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
+
+
+def note_disk_error(config: Config, now_ms: int) -> None:
+    """The node has ended with 74. A full disk, a quota or a file of another user ends it so as well, and says nothing against the disk."""
+    note = _path(config)
+    with suppress(OSError):
+        is_shut_out = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
+        if is_shut_out or _lacks_room(note.parent, disk_sizes(config).floor):
+            return
+        before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
+        note.with_name(SCRUB_NAME).unlink(missing_ok=True)
+        note.touch(mode=0o600)
+        document = {"version": _VERSION, "times_ms": [*before, now_ms], "inode": note.stat().st_ino}
+        note.write_text(json.dumps(document))
+
+
+def check_disk_errors(config: Config, now_ms: int) -> None:
+    """Raises: StartRefused while a second error is recent: each return of such a node may cost an election."""
+    note = _path(config)
+    times_ms = _read(note)
+    if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
+        raise StartRefused(
+            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, copy the directory, and run "
+            "`sos rejoin DIR --moved` (start with an empty one only among three or more members, and "
+            "only if other members have the data, as `sos scrub --now` there tells); "
+            f"to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
+            exit_code=EXIT_DISK,
+        )
+
+
+def has_room_again(config: Config) -> bool:
+    """Whether a node that ended for want of space would take log entries now. Of other trouble a start tells.
+
+    Not while its directory is unmounted or moved, as to make room: in the empty place it would begin a new store.
+    """
+    data = Path(config.node.data)
+    try:
+        (data / "identity").lstat()
+        return not _lacks_room(data, disk_sizes(config).floor)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+
+
+def shut_out_of(data: Path, mode: int) -> Path | None:
+    """Something that a start opens, and this user may not use in ``mode`` of ``os.access``. Raises: OSError."""
+    paths = (path for pattern in _OPENED for path in data.glob(pattern))
+    return next((path for path in paths if not os.access(path, mode)), None)
+
+
+def _lacks_room(directory: Path, size_bytes: int) -> bool:
+    """A quota shows only to who asks for the blocks. Raises: OSError."""
+    if free_bytes(directory) < size_bytes:
+        return True
+    try:
+        with TemporaryFile(dir=directory) as file:
+            preallocate(file.fileno(), 0, size_bytes)
+    except OSError as error:
+        return is_no_space(error)
+    return False
+
+
+def _path(config: Config) -> Path:
+    return Path(config.node.data, "blobs", _NOTE_NAME)
+
+
+def _left_s(config: Config, at_ms: int, now_ms: int) -> float:
+    """How long an error still counts. Not one of the future: a clock that was set back must not keep a node down."""
+    passed_s = (now_ms - at_ms) / 1000
+    return max(config.test.disk_calm_s - passed_s, 0) if passed_s >= 0 else 0
+
+
+def _read(note: Path) -> list[int]:
+    """None of a note that is absent, torn or newer; nor of one that was copied, as to a new disk."""
+    try:
+        document = json.loads(note.read_text())
+        inode = note.stat().st_ino
+        counts = document["version"] == _VERSION and document.get("inode", inode) == inode
+        return [int(at) for at in document["times_ms"]] if counts else []
+    except (OSError, ValueError, KeyError, TypeError):
+        return []

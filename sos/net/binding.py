@@ -1,0 +1,96 @@
+"""Chooses the local address that a listener binds, and waits until a node's own name has one."""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import itertools
+import signal
+import socket
+import time
+from types import FrameType
+from typing import Any, Final
+
+from sos.base.telemetry import log
+from sos.config.model import Address
+
+_LOOKUP_INTERVAL_S: Final = 0.5
+_LOOKUPS_PER_LOG_LINE: Final = 60
+_NOT_LOCAL: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+
+SocketAddress = tuple[socket.AddressFamily, Any]
+
+
+def resolve(address: Address) -> list[SocketAddress]:
+    """The addresses of a host: those of this machine first, and IPv4 before IPv6.
+
+    Raises: socket.gaierror.
+    """
+    rows = socket.getaddrinfo(address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM)
+    found = list(dict.fromkeys((row[0], row[4]) for row in rows))
+    return sorted(found, key=lambda one: (not _is_local(one), one[0] != socket.AF_INET))
+
+
+def _is_local(address: SocketAddress) -> bool:
+    family, (host, _, *scope) = address
+    try:
+        with socket.socket(family, socket.SOCK_STREAM) as probe:
+            probe.bind((host, 0, *scope))
+    except OSError as error:
+        return error.errno not in _NOT_LOCAL  # the real bind reports any other error
+    return True
+
+
+def reachable_wildcard(listen: Address, advertised: Address) -> Address:
+    """``listen``, with ``::`` in place of 0.0.0.0 if peers dial an IPv6-only address."""
+    if listen.host != "0.0.0.0":  # noqa: S104 - compared, not bound
+        return listen
+    try:
+        families = {family for family, _ in resolve(advertised)}
+    except socket.gaierror:
+        return listen
+    return Address(host="::", port=listen.port) if families == {socket.AF_INET6} else listen
+
+
+def wait_for_own_name(address: Address) -> None:
+    """Block until the host name in ``address`` resolves to an address of this machine.
+
+    An orchestrator may publish the name after it starts the node, and until then DNS may return
+    the address of the previous container. Call this from the main thread.
+
+    Raises: SystemExit(0) on SIGTERM or SIGINT.
+    """
+    if _is_ip(address.host) or (reason := _why_not_local(address)) is None:
+        return
+    previous = {number: signal.signal(number, _exit) for number in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        for attempt in itertools.count():
+            if attempt % _LOOKUPS_PER_LOG_LINE == 0:
+                advice = "waiting for DNS; if the name is wrong, correct --seeds or --listen"
+                log.warning("node.name.waiting", host=address.host, why=reason, do=advice)
+            time.sleep(_LOOKUP_INTERVAL_S)
+            if (reason := _why_not_local(address)) is None:
+                return
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
+
+
+def _why_not_local(address: Address) -> str | None:
+    try:
+        first = resolve(address)[0]
+    except socket.gaierror as error:
+        return f"the name does not resolve: {error.strerror}"
+    return None if _is_local(first) else f"{first[1][0]} is not an address of this machine"
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _exit(number: int, frame: FrameType | None) -> None:
+    raise SystemExit(0)

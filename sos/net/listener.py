@@ -1,0 +1,94 @@
+"""Accepts connections from a listening socket that it does not own, and never stops for want of descriptors.
+
+Not the loop's own server: uvloop closes that for ever on one EMFILE (as PySyncObj's does, pysyncobj.md section 4).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from sos.base.errors import SHORTAGE_ERRNOS
+from sos.base.telemetry import log
+
+_ACCEPTS_PER_TURN: Final = 64
+_PAUSE_S: Final = 0.1
+_SHORT_OF: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
+
+
+class Listener:
+    """``adopt(socket)`` hands an accepted socket to the loop, or closes it. ``name``: of the port, for the log."""
+
+    def __init__(
+        self,
+        sock: socket.socket,
+        adopt: Callable[[socket.socket], Coroutine[Any, Any, None]],
+        *,
+        name: str,
+        accepts_per_turn: int = _ACCEPTS_PER_TURN,
+    ) -> None:
+        self._socket = sock
+        self._adopt = adopt
+        self._name = name
+        self._accepts_per_turn = accepts_per_turn
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._tasks: dict[asyncio.Task[None], socket.socket] = {}
+        self._pause: asyncio.TimerHandle | None = None
+        self._is_short = False
+
+    def start(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._socket.setblocking(False)
+        loop.add_reader(self._socket, self._accept)
+
+    async def stop(self) -> None:
+        """Accept no more; the socket stays open."""
+        loop, self._loop = self._loop, None
+        if loop is None:
+            return
+        loop.remove_reader(self._socket)
+        if self._pause is not None:
+            self._pause.cancel()
+        for task in tuple(self._tasks):
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _accept(self) -> None:
+        if self._loop is None:
+            return
+        for _ in range(self._accepts_per_turn):
+            try:
+                sock, _ = self._socket.accept()
+            except (BlockingIOError, InterruptedError):
+                return
+            except OSError as error:
+                if error.errno in _SHORT_OF:
+                    self._wait_for_descriptors(error)
+                    return
+                continue  # the client is gone already
+            self._is_short = False
+            sock.setblocking(False)
+            task = self._loop.create_task(self._adopt(sock))
+            self._tasks[task] = sock
+            task.add_done_callback(self._adopted)
+
+    def _adopted(self, task: asyncio.Task[None]) -> None:
+        sock = self._tasks.pop(task)
+        if task.cancelled():
+            sock.close()  # it may have been cancelled before its first step
+
+    def _wait_for_descriptors(self, error: OSError) -> None:
+        """Let others close some first; the clients wait in the backlog."""
+        assert self._loop is not None
+        if not self._is_short:
+            self._is_short = True
+            log.error(f"{self._name}.accept.paused", why=str(error))
+        self._loop.remove_reader(self._socket)
+        self._pause = self._loop.call_later(_PAUSE_S, self._resume)
+
+    def _resume(self) -> None:
+        if self._loop is not None:
+            self._loop.add_reader(self._socket, self._accept)

@@ -1,0 +1,127 @@
+"""`python -m sos.node.core_main FD`: a node's core, started by `sos serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import sys
+from dataclasses import replace
+from typing import Final
+
+import uvloop
+
+from sos.base import failpoints
+from sos.base.clock import SystemIds, node_clock
+from sos.base.errors import (
+    EXIT_DAMAGE,
+    EXIT_SHORT,
+    LOST_DIRECTORY_ADVICE,
+    REJOIN_ADVICE,
+    FatalStop,
+    MadeByNewer,
+    Shortage,
+    StartRefused,
+    is_shortage,
+    without_advice,
+)
+from sos.base.telemetry import log
+from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
+from sos.cluster.recovery.force_recover import recall
+from sos.cluster.recovery.rebuild import note_damage
+from sos.config.loader import Config
+from sos.host.disk import SystemDisk, misplaced, start_refusal
+from sos.node import startup
+from sos.node.core import CoreProcess
+from sos.node.inheritance import Inheritance, receive
+from sos.node.mount_watchdog import watch_directory
+
+# Operations make no cycles, but many objects: by default a full collection comes after 700 * 10 * 10 of them.
+_GC_THRESHOLD: Final = 50_000
+
+
+def main() -> int:
+    """Run until SIGTERM; the exit code."""
+    inheritance = receive(sys.argv[1:])
+    config = inheritance.config
+    os.umask(0o077)
+    gc.set_threshold(_GC_THRESHOLD, 20, 20)
+    log.configure(level=config.log.level, node=config.node.name, process="core")
+    try:
+        return _start_and_run(inheritance)
+    except (OSError, MemoryError, Shortage) as error:
+        if is_shortage(error):
+            log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
+            return EXIT_SHORT
+        refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
+        refused = refused or misplaced(error)
+        if refused is None:
+            raise
+        sys.stderr.write(f"sos: {refused}\n")
+        return refused.exit_code
+
+
+def _start_and_run(inheritance: Inheritance) -> int:
+    """The exit code. Raises: OSError, MemoryError, Shortage; also while it notes damage, or cleans up."""
+    config = inheritance.config
+    opened: startup.OpenDirectory | None = None
+    try:
+        failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
+        clock = node_clock(config.test.clock_file)
+        startup.check_inodes(config.node.data)
+        opened = startup.open_directory(config, disk=SystemDisk(), ids=SystemIds(), clock=clock)
+        log.configure(level=config.log.level, node=opened.directory.identity.node, process="core")
+        if opened.directory.damage is not None:
+            opened = recall(opened, SystemDisk(), config.node.data, clock)
+        elif startup.has_catalog(opened.directory):
+            listed = startup.probe_catalog(opened.directory, will_serve=True)
+            opened = replace(opened, listed=listed)
+        startup.check_parts(opened.directory)
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            return runner.run(_run(inheritance, opened))
+    except (StartRefused, MadeByNewer) as error:
+        advice = ""
+        if opened is not None:
+            startup.remove_unpromised(opened, config.node.data)
+            if _note_damage(config, opened, error):
+                return error.exit_code
+            if error.exit_code == EXIT_DAMAGE and REJOIN_ADVICE not in str(error):
+                advice = f": {LOST_DIRECTORY_ADVICE}"
+        sys.stderr.write(f"sos: {error}{advice}\n")
+        return error.exit_code
+    except FatalStop as error:
+        if (refused := misplaced(error)) is not None:
+            sys.stderr.write(f"sos: {refused}\n")
+            return refused.exit_code
+        code = EXIT_SHORT if is_shortage(error) else error.exit_code
+        log.error("core.fatal", why=str(error), exit_code=code)
+        if opened is not None and code != EXIT_SHORT:
+            _note_damage(config, opened, error)
+        return code
+
+
+def _note_damage(
+    config: Config, opened: startup.OpenDirectory, error: StartRefused | FatalStop
+) -> bool:
+    """Whether the next start comes back as a wiped member for this."""
+    if error.exit_code != EXIT_DAMAGE or opened.directory.damage is not None:
+        return False
+    identity, why = opened.directory.identity, str(error)
+    is_noted = note_damage(
+        config, disk=SystemDisk(), identity=identity, listed=opened.listed, why=why
+    )
+    if is_noted:
+        log.error("core.damaged", why=without_advice(why), exit_code=error.exit_code)
+    return is_noted
+
+
+async def _run(inheritance: Inheritance, opened: startup.OpenDirectory) -> int:
+    clock = node_clock(inheritance.config.test.clock_file)
+    disk = TimedDisk(SyncTimes(clock))
+    core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
+    watch_directory(inheritance.config.node.data, core.stop_now)
+    return await core.run()
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,292 @@
+"""What a supervisor has of its machine for one node: the ports, the data directory, and new processes.
+
+Once ports and directory are proven it loads what core and gateways run, for they begin as its copies (``sos.host.process.fork``).
+Children must be started by the main thread, whose end (not the process's) is what their death signal watches.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import secrets
+import socket
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from typing import Final, Protocol
+
+from sos.base.errors import StartRefused
+from sos.base.limits import LISTEN_BACKLOG
+from sos.base.telemetry import log
+from sos.cluster.bootstrap.identity import PARTS
+from sos.config.loader import Address, Config
+from sos.host.disk import start_refusal
+from sos.host.process.child import child_command
+from sos.host.process.fork import Process, can_fork, fork_main
+from sos.host.shared_memory import new_memory
+from sos.net.binding import reachable_wildcard, resolve, wait_for_own_name
+from sos.node.inheritance import prepare
+
+_LAST_SELF_S: Final = 5.0
+_BIND_AGAIN_S: Final = 0.05
+_OWN_NAME_IP: Final = "127.0.1.1"  # Debian gives it to the name of the machine
+_PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
+_GATEWAY_PORTS: Final = ("s3", "blob")
+_CORE_MODULE: Final = "sos.node.core_main"
+_GATEWAY_MODULE: Final = "sos.node.gateway"
+_PROCESS_NAMES: Final = {_CORE_MODULE: "sos.core", _GATEWAY_MODULE: "sos.gateway"}  # as in `ps`
+_SECRET_ENV: Final = ("SOS_ROOT_ACCESS_KEY", "SOS_ROOT_SECRET_KEY", "SOS_CLUSTER_KEY")
+
+
+class Launcher(Protocol):
+    """Where a node's processes come from; the simulation has its own (``tests/sim/nodes``)."""
+
+    def open(self) -> None:
+        """Prove every port and the directory, and hold them; again is no error. Raises: StartRefused."""
+
+    def start_core(self) -> Process:
+        """Raises: OSError."""
+
+    def start_gateway(self, number: int) -> Process:
+        """One for the core that was started last. Raises: OSError."""
+
+    def refuse_clients(self) -> None:
+        """Let go of the gateways' ports: once they have, too, a new client is refused instead of left waiting."""
+
+    def close(self) -> None:
+        """Give the ports back."""
+
+    def remove_new_directory(self) -> None:
+        """A refused first start leaves nothing behind, if the core left the directory empty."""
+
+
+class SystemLauncher:
+    """A ``Launcher`` of real processes."""
+
+    def __init__(
+        self,
+        config: Config,
+        *,
+        log_path: str | None = None,
+        flags: Mapping[str, str] = _PORT_FLAGS,
+    ) -> None:
+        """``flags``: by which flag a person moves a port, by role."""
+        self._config = config
+        self._log_path = log_path
+        self._flags = flags
+        self._sockets: dict[str, socket.socket] = {}
+        self._link_token = ""
+        self._siblings: int | None = None
+        self._is_new = False  # the data directory
+
+    def open(self) -> None:
+        if self._sockets:
+            return
+        config = self._config
+        node = config.node
+        for warning in config.warnings:
+            log.warning("config.warning", text=warning)
+        for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
+            if address.host in (node.listen.host, node.address.host):
+                wait_for_own_name(address)
+        # A killed node's gateway ends with its last disk call, which may take a moment; a supervisor starts it again at once.
+        patience_s = _LAST_SELF_S if os.path.exists(config.node.data) else 0.0
+        try:
+            for role, address, purpose in (
+                ("s3", config.s3.listen, "S3"),
+                ("admin", config.admin.listen, "administration"),
+                ("node", reachable_wildcard(node.listen, node.address), "other nodes"),
+                ("blob", reachable_wildcard(node.blob_listen, node.address), "blobs"),
+            ):
+                self._sockets[role] = open_listener(
+                    address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
+                )
+            _check_reachable(config, self._sockets["node"])
+            self._is_new = prepare_directory(config.node.data)
+        except StartRefused:
+            self.close()
+            raise
+
+    def start_core(self) -> Process:
+        self._link_token = secrets.token_hex(16)
+        return self._start(_CORE_MODULE, 0, ("node", "admin"))
+
+    def start_gateway(self, number: int) -> Process:
+        if self._siblings is None and self._config.node.gateways > 1:
+            self._siblings = new_memory(self._config.node.gateways)
+        return self._start(_GATEWAY_MODULE, number, _GATEWAY_PORTS, self._siblings)
+
+    def refuse_clients(self) -> None:
+        for role in _GATEWAY_PORTS:
+            self._sockets.pop(role).close()
+
+    def close(self) -> None:
+        for listener in self._sockets.values():
+            listener.close()
+        self._sockets.clear()
+        if self._siblings is not None:
+            os.close(self._siblings)
+            self._siblings = None
+
+    def remove_new_directory(self) -> None:
+        if self._is_new:
+            with suppress(OSError):  # something is in it: it stays
+                os.rmdir(self._config.node.data)
+
+    def _start(
+        self, module: str, gateway: int, roles: Sequence[str], siblings: int | None = None
+    ) -> Process:
+        sockets = {role: self._sockets[role] for role in roles}
+        memory, descriptors = prepare(
+            self._config,
+            gateway=gateway,
+            sockets=sockets,
+            link_token=self._link_token,
+            siblings=siblings,
+        )
+        with ExitStack() as stack:
+            stack.callback(os.close, memory)
+            output = None
+            if self._log_path is not None:
+                output = stack.enter_context(
+                    open(self._log_path, "ab", opener=_open_private)
+                ).fileno()
+            start = _fork if can_fork() else _spawn
+            return start(module, memory, descriptors, output)
+
+
+def open_listener(
+    address: Address, *, purpose: str, flag: str, patience_s: float = 0.0
+) -> socket.socket:
+    """A listening socket that this process alone has. Raises: StartRefused that names ``flag``.
+
+    ``patience_s``: so long a taken port is waited for.
+    Without SO_REUSEPORT: two programs that share a port get along silently, each seeing half the clients.
+    """
+    try:
+        resolved = resolve(address)
+    except socket.gaierror as error:
+        raise StartRefused(
+            f"{flag} {address}: the host is not known here: {error.strerror}"
+        ) from error
+    family, local = resolved[0]
+    try:
+        with ExitStack() as on_failure:
+            listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            # Past connections in TIME_WAIT.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            _bind(listener, local, patience_s)
+            listener.listen(LISTEN_BACKLOG)
+            on_failure.pop_all()
+    except OSError as error:
+        raise StartRefused(
+            f"cannot listen on {address} for {purpose}: {error.strerror}; "
+            f"stop what uses it or choose another with {flag}"
+        ) from error
+    if len(resolved) > 1:
+        unused = [other[0] for _, other in resolved[1:]]
+        log.info("listener.bound", flag=flag, host=address.host, ip=local[0], unused=unused)
+    return listener
+
+
+def _check_reachable(config: Config, listener: socket.socket) -> None:
+    """Raises: StartRefused where a node that has others would listen on its machine alone without being told to."""
+    node = config.node
+    is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
+    if is_by_name and (node.join or len(node.seeds) > 1):
+        raise StartRefused(
+            f"{node.listen.host} is {_OWN_NAME_IP} here, which no other machine reaches: correct /etc/hosts, or give "
+            f"this machine's address with --listen IP:{node.listen.port}"
+        )
+
+
+def _bind(listener: socket.socket, address: object, patience_s: float) -> None:
+    end = time.monotonic() + patience_s
+    while True:
+        try:
+            listener.bind(address)  # type: ignore[arg-type]
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE or time.monotonic() >= end:
+                raise
+            time.sleep(_BIND_AGAIN_S)
+        else:
+            return
+
+
+def _open_private(path: str, flags: int) -> int:
+    """Logs name buckets and keys: they are as private as the data beside them."""
+    return os.open(path, flags, 0o600)
+
+
+def prepare_directory(path: str) -> bool:
+    """Make the data directory, 0700, or prove that it can be written; whether it is new.
+
+    Raises: StartRefused.
+    """
+    is_new = not os.path.exists(path)
+    try:
+        os.makedirs(path, mode=0o700, exist_ok=True)
+    except OSError as error:
+        unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}")
+        raise start_refusal(path, error) or unusable from error
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        raise StartRefused(
+            f"--data {path}: its file system is read-only: Linux mounts it so after an error of its disk (see `dmesg`)"
+        )
+    if os.statvfs(path).f_blocks == 0:
+        raise StartRefused(
+            f"--data {path}: its file system reports no size (as ramfs does), so free space "
+            "cannot be watched; use another file system"
+        )
+    if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
+        raise StartRefused(f"--data {path}: not writable by this user; change its owner or mode")
+    for part in (os.path.join(path, name) for name in PARTS):
+        # The reserve is that of one disk, and a damaged part is put aside by its name.
+        if os.path.islink(part) or _is_mount_point(part):
+            raise StartRefused(
+                f"{part} is a link or a mount point: a data directory lies on one file system; put all of it there"
+            )
+    return is_new
+
+
+def _is_mount_point(path: str) -> bool:
+    """Also of a bind mount from the same file system, which only the id of the mount tells."""
+    try:
+        return os.path.ismount(path) or _mount_id(path) != _mount_id(os.path.dirname(path))
+    except OSError:  # not there yet; or no /proc
+        return False
+
+
+def _mount_id(path: str) -> list[str]:
+    """As proc_pid_fdinfo(5) has it. Raises: OSError."""
+    descriptor = os.open(path, os.O_PATH)
+    try:
+        with open(f"/proc/self/fdinfo/{descriptor}", encoding="ascii") as lines:
+            return [line for line in lines if line.startswith("mnt_id:")]
+    finally:
+        os.close(descriptor)
+
+
+def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
+    return fork_main(
+        module,
+        str(memory),
+        name=_PROCESS_NAMES[module],
+        descriptors=descriptors,
+        output=output,
+        without=_SECRET_ENV,
+    )
+
+
+def _spawn(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
+    """As ``_fork``, where other threads run, as in a demo: a new interpreter."""
+    return subprocess.Popen(  # noqa: S603 - our own interpreter and module names
+        child_command(module, str(memory)),
+        stdin=subprocess.DEVNULL,
+        stdout=output,
+        stderr=output,
+        pass_fds=descriptors,
+        env={k: v for k, v in os.environ.items() if k not in _SECRET_ENV},
+        process_group=0,  # a terminal's Ctrl-C reaches the supervisor alone
+    )

@@ -1,0 +1,132 @@
+"""Dials nodes of a cluster whose names are not known yet (`--join`), until a member is connected."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+from sos.base.clock import IdSource
+from sos.base.telemetry import Seldom
+from sos.raft.transport.connection import Connection, Ended
+from sos.raft.transport.dialer import Dialer
+from sos.raft.transport.handshake import ANY_NAME
+from sos.raft.transport.interface import LinkStatus
+
+
+@dataclass(slots=True)
+class _Join:
+    dialer: Dialer
+    link: Connection | None = None  # the last one that was made
+    name: str = ANY_NAME  # of who answered there before that
+    trouble: Ended | None = None
+
+    @property
+    def answered(self) -> str:
+        """Who is at its address, as far as is known."""
+        link = self.link
+        return link.peer.name if link and link.was_opened and link.peer else self.name
+
+
+class Joins:
+    """The addresses to join, each with its dialer. ``knows_cluster``: a member is connected, so nobody else is needed."""
+
+    def __init__(
+        self,
+        *,
+        own_name: str,
+        connection: Callable[[str], Connection],
+        is_connected: Callable[[str], bool],
+        knows_cluster: Callable[[], bool],
+        ids: IdSource,
+        seldom: Seldom,
+    ) -> None:
+        self._own_name = own_name
+        self._new_connection = connection
+        self._is_connected = is_connected
+        self._knows_cluster = knows_cluster
+        self._ids = ids
+        self._seldom = seldom
+        self._joins: dict[str, _Join] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def start(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Begin to dial."""
+        self._loop = loop
+        for join in self._joins.values():
+            join.dialer.start(loop)
+
+    async def stop(self) -> None:
+        """Dial no more; returns when nothing runs."""
+        joins, self._joins = self._joins, {}
+        for join in joins.values():
+            await join.dialer.stop()
+
+    def set(self, addresses: Collection[str]) -> None:
+        """Dial these (HOST:PORT), and no others."""
+        for address in [address for address in self._joins if address not in addresses]:
+            self._joins.pop(address).dialer.cancel()
+        for address in addresses:
+            if address not in self._joins:
+                join = self._joins[address] = self._join(address)
+                if self._loop is not None:
+                    join.dialer.start(self._loop)
+
+    def lost(self) -> None:
+        """A connection ended: look again."""
+        for join in self._joins.values():
+            join.dialer.lost()
+
+    def status(self) -> tuple[LinkStatus, ...]:
+        """What became of each address whose node is not connected."""
+        return tuple(
+            LinkStatus(
+                name=ANY_NAME,
+                address=address,
+                node=None,
+                connected=False,
+                trouble=None if join.trouble is None else join.trouble.text,
+                refusal=None if join.trouble is None else join.trouble.refusal,
+                skew_ms=None,
+            )
+            for address, join in self._joins.items()
+            if not self._is_connected(join.answered)
+        )
+
+    def _join(self, address: str) -> _Join:
+        def connection(_: str) -> Connection:
+            # By its name once that is known: only then do two that dial each other agree on one connection.
+            join.name = join.answered
+            join.link = self._new_connection(join.name)
+            return join.link
+
+        def is_connected(_: str) -> bool:
+            return self._is_connected(join.answered) or self._knows_cluster()
+
+        def failed(_: str, ended: Ended) -> None:
+            if ended.is_ordinary:
+                return
+            join.name = ANY_NAME  # another one may be there now
+            if self._knows_cluster():
+                return
+            join.trouble = ended
+            self._seldom.warning(
+                "transport.dial.failed",
+                f"{address} {ended.text}",
+                peer="",
+                address=address,
+                why=ended.text,
+            )
+
+        join = _Join(
+            Dialer(
+                name=ANY_NAME,
+                address=address,
+                own_name=self._own_name,
+                connection=connection,
+                is_connected=is_connected,
+                failed=failed,
+                ids=self._ids,
+            )
+        )
+        return join

@@ -1,0 +1,307 @@
+"""ACLs: lists of grants, canned or one by one, and the documents and headers that say them. Pure.
+
+Source: s3.md 1.3 (UG: acl-overview; S3 API: PutBucketAcl, PutObjectAcl). Kept is a text: the name of a canned ACL where
+one says the same, else the grants. The owner's account may do everything, whatever an ACL says: it is never locked out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping
+from enum import Enum
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from sos.catalog.schema.model import CANONICAL_ID
+from sos.s3.errors import (
+    AccessDenied,
+    FeatureNotImplemented,
+    InvalidArgument,
+    InvalidRequest,
+    MalformedACLError,
+    MalformedXML,
+    MethodNotAllowed,
+)
+from sos.s3.protocol.xml import (
+    XmlNode,
+    child_texts,
+    document,
+    element,
+    local_name,
+    parse_document,
+    render_owner,
+)
+
+PRIVATE: Final = "private"
+_SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
+_TYPE: Final = f"{{{_SCHEMA_INSTANCE}}}type"
+_GRANTS_MAX: Final = 100  # UG: acl-overview
+
+# Whom a grant can name besides accounts, which stand there by their canonical ids.
+_GROUPS: Final = "http://acs.amazonaws.com/groups/"
+EVERYBODY: Final = f"{_GROUPS}global/AllUsers"
+SIGNED: Final = f"{_GROUPS}global/AuthenticatedUsers"  # any account
+_LOG_DELIVERY: Final = f"{_GROUPS}s3/LogDelivery"  # nobody: there is no such service here
+BUCKET_OWNER: Final = "bucket owner"  # in canned ACLs of objects that belong to another account
+_GROUP_URIS: Final = frozenset({EVERYBODY, SIGNED, _LOG_DELIVERY})
+
+
+class Permission(Enum):
+    """What can be granted (UG: acl-overview, permissions)."""
+
+    READ = "READ"
+    WRITE = "WRITE"
+    READ_ACP = "READ_ACP"
+    WRITE_ACP = "WRITE_ACP"
+    FULL_CONTROL = "FULL_CONTROL"
+
+
+class Grant(NamedTuple):
+    """``grantee``: a canonical id, or one of the names above."""
+
+    grantee: str
+    permission: Permission
+
+
+# What each adds to the owner's full control.
+CANNED: Final[dict[str, tuple[Grant, ...]]] = {
+    PRIVATE: (),
+    "public-read": (Grant(EVERYBODY, Permission.READ),),
+    "public-read-write": (
+        Grant(EVERYBODY, Permission.READ),
+        Grant(EVERYBODY, Permission.WRITE),
+    ),
+    "authenticated-read": (Grant(SIGNED, Permission.READ),),
+    "bucket-owner-read": (Grant(BUCKET_OWNER, Permission.READ),),
+    "bucket-owner-full-control": (Grant(BUCKET_OWNER, Permission.FULL_CONTROL),),
+    "log-delivery-write": (
+        Grant(_LOG_DELIVERY, Permission.WRITE),
+        Grant(_LOG_DELIVERY, Permission.READ_ACP),
+    ),
+}
+_REFUSED: Final = frozenset({"aws-exec-read"})
+# They say what holds where the bucket's owner owns everything, so they need no ACL (s3.md 1.3).
+THAT_HOLD: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
+# They give nothing to anybody but the owner of the bucket.
+OF_BUCKET_OWNER: Final = THAT_HOLD | {"bucket-owner-read"}
+
+# What a permission on a bucket, or on an object, lets one do (UG: acl-overview, mapping of ACL permissions).
+_OF_BUCKETS: Final[dict[Permission, frozenset[str]]] = {
+    Permission.READ: frozenset(
+        {"s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"}
+    ),
+    Permission.WRITE: frozenset({"s3:putobject", "s3:deleteobject"}),
+    Permission.READ_ACP: frozenset({"s3:getbucketacl"}),
+    Permission.WRITE_ACP: frozenset({"s3:putbucketacl"}),
+}
+_OF_OBJECTS: Final[dict[Permission, frozenset[str]]] = {
+    Permission.READ: frozenset({"s3:getobject", "s3:getobjectversion"}),
+    Permission.READ_ACP: frozenset({"s3:getobjectacl", "s3:getobjectversionacl"}),
+    Permission.WRITE_ACP: frozenset({"s3:putobjectacl", "s3:putobjectversionacl"}),
+}
+
+
+@lru_cache(maxsize=1024)
+def _grants_of(acl: str) -> tuple[Grant, ...]:
+    """The grants of an ACL as it is stored; of a canned one without the owner's."""
+    canned = CANNED.get(acl or PRIVATE)
+    if canned is not None:
+        return canned
+    pairs = [each.partition("=") for each in acl.split(",") if each]
+    return tuple([Grant(grantee, Permission(permission)) for permission, _, grantee in pairs])
+
+
+def _stored(grants: Iterable[Grant]) -> str:
+    """Grants as text, each once. No name of a canned ACL ends with a comma."""
+    pairs = [f"{permission.value}={grantee}," for grantee, permission in dict.fromkeys(grants)]
+    return "".join(pairs) or ","
+
+
+def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bool) -> bool:
+    """Whether an ACL lets one who is all of ``grantees`` do ``action`` (in lower case)."""
+    table = _OF_OBJECTS if of_object else _OF_BUCKETS
+    for grantee, permission in _grants_of(acl):
+        if grantee not in grantees:
+            continue
+        if permission is Permission.FULL_CONTROL:
+            if any(action in actions for actions in table.values()):
+                return True
+        elif action in table.get(permission, ()):
+            return True
+    return False
+
+
+def is_public(acl: str) -> bool:
+    """Whether it grants anything to people whom the owner cannot know."""
+    return any(grantee in (EVERYBODY, SIGNED) for grantee, _ in _grants_of(acl))
+
+
+def grants_nothing_but_to(grantees: Collection[str], acl: str) -> bool:
+    """Whether nobody else gets anything by an ACL."""
+    return all(grantee in grantees for grantee, _ in _grants_of(acl))
+
+
+def accounts_in(acl: str) -> frozenset[str]:
+    """The canonical ids that it names."""
+    if acl in THAT_HOLD or acl in CANNED:
+        return frozenset()
+    return frozenset([grantee for grantee, _ in _grants_of(acl)]) - _GROUP_URIS
+
+
+def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
+    """The name of the canned ACL that grants the same to the same, if there is one, else ``acl``."""
+    if acl in THAT_HOLD or acl in CANNED:
+        return acl
+    given = frozenset(_grants_of(acl))
+    for name in CANNED:
+        if given == frozenset(_listed(name, owner_id, bucket_owner_id)):
+            return name
+    return acl
+
+
+def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[Grant]:
+    """Every grant as a client sees it, the owner's first; the owner of a bucket is named once."""
+    grants = _grants_of(acl)
+    if acl and acl not in CANNED:
+        return grants
+    seen = [Grant(owner_id, Permission.FULL_CONTROL)]
+    for grantee, permission in grants:
+        if grantee != BUCKET_OWNER:
+            seen.append(Grant(grantee, permission))
+        elif bucket_owner_id != owner_id:
+            seen.append(Grant(bucket_owner_id, permission))
+    return seen
+
+
+# --- headers --------------------------------------------------------------------------------------
+_GRANT_HEADERS: Final = {
+    "x-amz-grant-full-control": Permission.FULL_CONTROL,
+    "x-amz-grant-read": Permission.READ,
+    "x-amz-grant-read-acp": Permission.READ_ACP,
+    "x-amz-grant-write": Permission.WRITE,
+    "x-amz-grant-write-acp": Permission.WRITE_ACP,
+}
+GRANT_HEADERS: Final = frozenset(_GRANT_HEADERS)
+_GRANTED: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*', re.IGNORECASE)
+
+
+def parse_acl(headers: Mapping[str, str]) -> str:
+    """The ACL that a request asks for, by name or by grants, which then are all there are; empty: none.
+
+    Raises: InvalidArgument, InvalidRequest, NotImplemented, MethodNotAllowed.
+    """
+    acl = headers.get("x-amz-acl")
+    if GRANT_HEADERS.isdisjoint(headers):
+        return "" if acl is None else check_name(acl)
+    if acl is not None:
+        raise InvalidRequest(message="Specifying both Canned ACLs and Header Grants is not allowed")
+    grants = [
+        Grant(_parse_granted(name, text), permission)
+        for name, permission in _GRANT_HEADERS.items()
+        if name in headers
+        for text in headers[name].split(",")
+    ]
+    if len(grants) > _GRANTS_MAX:
+        raise InvalidRequest(message=f"An ACL has at most {_GRANTS_MAX} grants")
+    return _stored(grants)
+
+
+def check_name(acl: str) -> str:
+    """A canned ACL that is kept. Raises: NotImplemented, InvalidArgument."""
+    if acl in CANNED:
+        return acl
+    if acl in _REFUSED:
+        raise FeatureNotImplemented("x-amz-acl")
+    raise InvalidArgument("x-amz-acl", acl)
+
+
+def _parse_granted(name: str, text: str) -> str:
+    found = _GRANTED.fullmatch(text)
+    if found is None:
+        raise InvalidArgument(name, text, message="Argument format not recognized")
+    kind, value = found[1].lower(), found[2].strip()
+    if kind == "emailaddress":
+        raise _by_email()
+    return _checked_group(value) if kind == "uri" else _checked_id(value)
+
+
+def _checked_group(uri: str) -> str:
+    if uri not in _GROUP_URIS:
+        raise InvalidArgument("uri", uri, message="Invalid group uri")
+    return uri
+
+
+def _checked_id(canonical_id: str) -> str:
+    """An id by its form; whether there is such an account, the catalog knows."""
+    if not (CANONICAL_ID.fullmatch(canonical_id) or _SHORT_ID.fullmatch(canonical_id)):
+        raise unknown_grantee(canonical_id)
+    return canonical_id
+
+
+_SHORT_ID: Final = re.compile(r"[0-9a-f]{32}")  # as nobody's
+
+
+def unknown_grantee(canonical_id: str) -> InvalidArgument:
+    """A grant to an account that is not there."""
+    return InvalidArgument("CanonicalUser/ID", canonical_id, message="Invalid id")
+
+
+def _by_email() -> MethodNotAllowed:
+    return MethodNotAllowed("PUT", "ACL", headers=(("Allow", "GET"),))
+
+
+# --- documents ------------------------------------------------------------------------------------
+def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> str:
+    """The ACL that an ``AccessControlPolicy`` says.
+
+    Raises: MalformedACLError, InvalidArgument (nobody's id), MethodNotAllowed (by e-mail), AccessDenied (another owner).
+    """
+    try:
+        top = parse_document(data, "AccessControlPolicy")
+    except MalformedXML as error:
+        raise MalformedACLError(message=error.message) from error
+    parts = {local_name(node): node for node in top}
+    listed = parts["AccessControlList"]
+    if len(listed) > _GRANTS_MAX:
+        raise MalformedACLError(message=f"An ACL has at most {_GRANTS_MAX} grants")
+    if child_texts(parts["Owner"])["ID"] != owner_id:
+        raise AccessDenied(
+            message="Access Denied: an ACL cannot change the owner. Send the Owner that"
+            " GetBucketAcl or GetObjectAcl returns."
+        )
+    grants = [_parse_grant(node) for node in listed]
+    return simplified(_stored(grants), owner_id=owner_id, bucket_owner_id=bucket_owner_id)
+
+
+def _parse_grant(node: XmlNode) -> Grant:
+    fields = {local_name(child): child for child in node}
+    return Grant(_parse_grantee(fields["Grantee"]), Permission(fields["Permission"].text))
+
+
+def _parse_grantee(node: XmlNode) -> str:
+    names = child_texts(node)
+    kind = node.get(_TYPE)
+    if "EmailAddress" in names:
+        raise _by_email()
+    if kind == "Group" and "URI" in names:
+        return _checked_group(names["URI"])
+    if kind == "CanonicalUser" and "ID" in names:
+        return _checked_id(names["ID"])
+    raise MalformedACLError
+
+
+def render_acl(acl: str, *, owner_id: str, bucket_owner_id: str) -> bytes:
+    """``AccessControlPolicy``."""
+    grants = [_render_grant(*grant) for grant in _listed(acl, owner_id, bucket_owner_id)]
+    content = f"<AccessControlList>{''.join(grants)}</AccessControlList>"
+    return document("AccessControlPolicy", render_owner(owner_id), content)
+
+
+def _render_grant(grantee: str, permission: Permission) -> str:
+    is_group = grantee.startswith(_GROUPS)
+    kind = "Group" if is_group else "CanonicalUser"
+    name = element("URI" if is_group else "ID", grantee)
+    return (
+        f'<Grant><Grantee xmlns:xsi="{_SCHEMA_INSTANCE}" xsi:type="{kind}">{name}</Grantee>'
+        f"{element('Permission', permission.value)}</Grant>"
+    )

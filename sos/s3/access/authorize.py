@@ -1,0 +1,494 @@
+"""The one judge of what a request may do: every route, the source of a copy, each key of a batch, and forms.
+
+A request is judged in the view that answers it (``service.access``), so no answer mixes two states of who may do what.
+Writes carry the access epoch that they were admitted at; apply refuses another one, and the request is judged again.
+
+As long as nobody changed who may do what, a bucket's access epoch is 0 and only its owner's keys may do anything: one
+comparison says it all. What a key is limited to (``limited_keys``) never changes, and is judged before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from enum import Enum, auto
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.commands import CopyObject, SeenSource
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.catalog.schema.results import Rejection
+from sos.s3.access.acl import (
+    BUCKET_OWNER,
+    THAT_HOLD,
+    accounts_in,
+    grants_nothing_but_to,
+    simplified,
+    unknown_grantee,
+)
+from sos.s3.access.actions import (
+    DELETE,
+    LIST,
+    PUT,
+    PUT_ACL,
+    PUT_TAGGING,
+    Want,
+    source_tags_want,
+    source_want,
+    wants_of,
+    wants_of_entry,
+)
+from sos.s3.access.fencing import Stamp, stamped
+from sos.s3.access.limited_keys import allows_key
+from sos.s3.access.permissions import (
+    OF_CONTENT,
+    Asker,
+    BucketRules,
+    Ground,
+    asker,
+    check_acl,
+    ground_of,
+    is_denied,
+    may,
+    owner_of,
+    refusal_of,
+    stored_acl,
+)
+from sos.s3.access.policy_context import (
+    context_of_asker,
+    context_of_object,
+    context_of_operation,
+    context_of_request,
+    context_of_tags,
+    sees_objects_tags,
+    with_entry,
+    with_want,
+)
+from sos.s3.errors import AccessDenied, InvalidArgument
+from sos.s3.routing import operations as ops
+from sos.service.catalog_client import ADMISSION
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from sos.catalog.schema.commands import Command, DeleteEntry
+    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord, UploadRecord
+    from sos.catalog.schema.results import ListedObject, Result
+    from sos.catalog.store.views import View
+    from sos.s3.access.authorizer import Admissions
+    from sos.s3.documents.tagging import Tags
+    from sos.s3.exchange import Client
+    from sos.s3.http.head import RequestHead
+    from sos.service.lookups import Lookups
+
+_NO_CONTEXT: Final[dict[str, str]] = {}
+Check = Callable[[Asker, BucketRules], None]  # raises NotAllowed
+
+
+class SourceAccess(Enum):
+    """What the caller may learn about the source of a copy."""
+
+    READABLE = auto()
+    MISSING = auto()
+    DENIED = auto()  # by a Deny statement, whether or not the object exists
+    HIDDEN = auto()  # nothing lets the caller read it, or learn that it is missing
+
+
+def current_admission() -> Admission:
+    """Of the request that this task answers."""
+    admission = ADMISSION.get()
+    assert isinstance(admission, Admission)
+    return admission
+
+
+class Admission:
+    """One request on its way: ``sos.service.catalog_client`` asks it in each view, and lets it mark each command.
+
+    Most requests end with what the class says here of all of them: they pay for few attributes of their own.
+    """
+
+    is_judged = False
+    _checks: tuple[Check, ...] = ()
+    _epoch = 0  # of the bucket, as it was last judged
+    _source_epoch = 0
+    _rules: BucketRules | None = None  # of the bucket, if they were needed
+    _seen_index: int | None = None  # commit index of what is copied, where that decides; 0: nothing
+    _seen_source: SeenSource | None = None  # and what it said
+    _copied_tags: Tags = ()  # that a copy takes along
+    _repeats_copy = False  # of whatever version is there; else its caller read the bytes of one
+    _ground: Ground | None = None  # what lets it write or delete
+    _acl = ""  # that a new object gets
+    _owner: AccountId | None = None  # of the bucket; None: the account that asks
+    _set_acl = ""  # that the bucket, or an object that is there, is to get
+    _document: Mapping[str, str] | None = None  # what it says for policies; None: not read yet
+    _context: Mapping[str, str] | None = None  # condition keys, once a policy asks for any
+    # A policy asked for the object's tags, which change without its epoch.
+    depends_on_object = False
+
+    def __init__(
+        self,
+        shared: Admissions,
+        key: AccessKeyRecord,
+        operation: ops.BucketOperation,
+        head: RequestHead,
+        client: Client,
+        proof: str,
+    ) -> None:
+        self._shared = shared
+        self._key = key
+        self._operation = operation
+        self._head = head
+        self._client = client
+        self._proof = proof
+
+    @property
+    def bucket(self) -> str:
+        return self._operation.bucket
+
+    @property
+    def needs_judge(self) -> bool:
+        """The catalog refuses whoever is not the owner; anything more has to be judged before it is proposed."""
+        return (
+            self._checks != ()
+            or getattr(self._operation, "acl", "") not in THAT_HOLD
+            or self._set_acl not in THAT_HOLD
+            or self._document is not None
+        )
+
+    @property
+    def takes_steps(self) -> bool:
+        """The handler itself repeats what depends on who may do what."""
+        return isinstance(self._operation, ops.DeleteObjects | ops.PutObjectAcl)
+
+    def require(self, check: Check) -> None:
+        """Judge this as well from now on, by the rules of the bucket as they are then."""
+        self._checks = (*self._checks, check)
+        self.is_judged = False
+
+    def require_acl(self, acl: str) -> None:
+        """Judge from now on whether the bucket takes this ACL, for itself or for an object that is there."""
+        self._set_acl = acl
+        self.is_judged = False
+
+    def bring_document(self, keys: Mapping[str, str]) -> None:
+        """Judge again, now that the document is read: ``keys`` are what policies may ask for in it."""
+        self._document, self._context = keys, None
+        self.is_judged = False
+
+    # --- what the catalog's door asks ---------------------------------------------------------------
+    def judge(self, view: View, lookups: Lookups) -> None:
+        """Whether the request is allowed in ``view``. Raises: NotAllowed."""
+        bucket = lookups.bucket(view, self._operation.bucket)
+        if (
+            bucket is None
+            or bucket.access_epoch
+            or bucket.owner != self._key.account
+            or self.needs_judge
+            or type(self._operation) in WITH_SOURCE
+        ):
+            self._judge_in_full(view, lookups, bucket)
+        elif self._epoch:  # another bucket by the same name
+            self._epoch, self._rules, self._owner = 0, None, None
+        self.is_judged = True
+
+    def stamped(self, command: Command) -> Command:
+        """``command`` with the state that its request was admitted in."""
+        assert not self._awaits_document, "a policy may ask for what stands in the document"
+        if not (self._epoch or self._source_epoch):
+            return command
+        self._repeats_copy = isinstance(command, CopyObject) and command.expect_commit_index is None
+        stamp = Stamp(
+            access_epoch=self._epoch,
+            source_access_epoch=self._source_epoch,
+            acl=self._acl,
+            # An ACL that lets others write opens no object that is there (UG: acl-overview).
+            spares_others=self._ground is Ground.ACL,
+            seen_index=self._seen_index,
+            seen_source=self._seen_source,
+        )
+        return stamped(command, stamp)
+
+    def is_outdated(self, result: Result) -> bool:
+        """Whether a command was refused only because it has to be judged again."""
+        return result is Rejection.ACCESS_CHANGED or (
+            result is Rejection.SOURCE_CHANGED and self._repeats_copy
+        )
+
+    # --- what handlers ask --------------------------------------------------------------------------
+    def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
+        """Authorize only the source of a copy, and report whether it exists in ``view``."""
+        want = source_want(self._operation)
+        assert want is not None
+        bucket = lookups.bucket(view, want.bucket)
+        if bucket is None:
+            return SourceAccess.MISSING
+        rules = self._shared.rules.of(view, bucket)
+        if is_denied(self._who, rules, want, with_want(self._context_for(rules), want)):
+            return SourceAccess.DENIED
+        try:
+            record = self._judge_one(view, bucket, want)
+        except NotAllowed:
+            return SourceAccess.HIDDEN
+        return SourceAccess.MISSING if record is None else SourceAccess.READABLE
+
+    def admitted(self, entry: DeleteEntry) -> DeleteEntry | None:
+        """One key of a DeleteObjects as it may go, in the state that the request was last judged in; None: it may not."""
+        if not allows_key(self._key, entry.key):
+            return None
+        if self._rules is None:
+            return entry
+        assert isinstance(self._operation, ops.DeleteObjects)
+        who, rules = self._who, self._rules
+        context = with_entry(self._context_for(rules), entry)
+        grounds = [
+            ground_of(who, rules, want, with_want(context, want))
+            for want in wants_of_entry(self._operation, entry)
+        ]
+        if None in grounds:
+            return None
+        return replace(entry, spares_others=True) if grounds[0] is Ground.ACL else entry
+
+    def may_tell(self, action: str, record: ObjectRecord) -> bool:
+        """Whether an answer about ``record`` may say what another ``action`` would be asked for."""
+        if self._rules is None:
+            return True
+        assert isinstance(self._operation, ops.ReadOperation)
+        key, version_id = self._operation.key, self._operation.version_id
+        want = Want(action, self.bucket, key, version_id)
+        context = with_want(self._context_for(self._rules), want)
+        if sees_objects_tags(want):
+            context = {**context, **context_of_object(record.tags)}
+        return may(self._who, self._rules, want, context, record)
+
+    @property
+    def has_acls(self) -> bool:
+        """Whether ACLs count in the bucket."""
+        return self._rules is not None and self._rules.has_acls
+
+    def owner_id(self, record: ObjectRecord | ListedObject | None = None) -> str:
+        """Canonical id of the owner of the bucket, or of one of its objects."""
+        owner = self._key.account if self._owner is None else self._owner
+        if record is not None and self._rules is not None and self._rules.has_acls:
+            owner = owner_of(record, self._rules)
+        return self._shared.cluster.canonical_id(owner)
+
+    def other_owners(self, entries: Iterable[ListedObject]) -> dict[AccountId, str]:
+        """Canonical ids of those who own ``entries`` and not the bucket, by how the catalog names them."""
+        if not self.has_acls:
+            return {}
+        return {entry.owner: self.owner_id(entry) for entry in entries if entry.owner}
+
+    def other_initiators(self, uploads: Iterable[UploadRecord]) -> dict[AccountId, str]:
+        """The same for those who began ``uploads``."""
+        accounts = {upload.initiator for upload in uploads if upload.initiator}
+        canonical_id = self._shared.cluster.canonical_id
+        return {
+            each: canonical_id(AccountId("") if each == ROOT_ACCOUNT else each) for each in accounts
+        }
+
+    # --- in full ------------------------------------------------------------------------------------
+    def _judge_in_full(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
+        if bucket is None:
+            self._check_may_know()
+            return
+        rules = self._shared.rules.of(view, bucket)
+        self._owner, self._epoch, self._rules = bucket.owner, bucket.access_epoch, rules
+        self._copied_tags = self._judge_source(view, lookups)
+        for want in wants_of(self._operation):
+            self._judge_one(view, bucket, want)
+        if self._copied_tags and isinstance(self._operation, ops.CopyObject):
+            self._judge_one(view, bucket, Want(PUT_TAGGING, bucket.name, self._operation.key))
+        if isinstance(self._operation, _WithAcl):
+            self._judge_new_acl(view, rules, self._operation)
+        if self._set_acl:
+            check_acl(rules, self._set_acl)
+            self._check_grantees(view, self._set_acl)
+        for check in self._checks:
+            check(self._who, rules)
+
+    def _judge_new_acl(self, view: View, rules: BucketRules, operation: _WithAcl) -> None:
+        """What a new object gets. Whom a policy lets write may open it to others only if that lets them put ACLs, too."""
+        acl = operation.acl
+        if acl:
+            want = Want(PUT_ACL, operation.bucket, operation.key)
+            context = self._context_for(rules)
+            if is_denied(self._who, rules, want, context):
+                raise NotAllowed(AccessDenied())
+            owners = {
+                BUCKET_OWNER,
+                self.owner_id(),
+                self._shared.cluster.canonical_id(self._key.account),
+            }
+            needs_grant = self._ground is Ground.POLICY and not grants_nothing_but_to(owners, acl)
+            if needs_grant and not may(self._who, rules, want, context):
+                raise NotAllowed(AccessDenied())
+            owner = self._key.account if rules.has_acls else rules.owner
+            acl = simplified(
+                acl,
+                owner_id=self._shared.cluster.canonical_id(owner),
+                bucket_owner_id=self.owner_id(),
+            )
+            self._check_grantees(view, acl)
+        self._acl = stored_acl(self._who, rules, acl)
+
+    def _check_grantees(self, view: View, acl: str) -> None:
+        """That all whom an ACL names are there: accounts are never removed. Raises: NotAllowed."""
+        unknown = accounts_in(acl) - self._shared.cluster.lasting_ids
+        for canonical_id in sorted(unknown):
+            account = view.account(account_number(AccountId(canonical_id)))
+            if account is None or account.account != canonical_id:
+                raise NotAllowed(unknown_grantee(canonical_id))
+
+    def _check_may_know(self) -> None:
+        """That there is no such bucket: whoever looks for it says so, but not to nobody. Raises: NotAllowed."""
+        if self._key.account == NOBODY:
+            raise NotAllowed(AccessDenied())
+
+    def _judge_source(self, view: View, lookups: Lookups) -> Tags:
+        """The tags that a copy takes along, as far as somebody may have to be allowed that. Raises: NotAllowed."""
+        self._source_epoch, self._seen_index, self._seen_source = 0, None, None
+        self._copied_tags = ()
+        want = source_want(self._operation)
+        bucket = None if want is None else lookups.bucket(view, want.bucket)
+        if want is None or bucket is None:
+            return ()
+        self._source_epoch = bucket.access_epoch
+        record = self._judge_one(view, bucket, want)
+        if not (self._epoch or self._source_epoch):
+            return ()
+        # It was judged by its tags and its ACL, and another version may have others: what was seen is what is copied.
+        self._seen_index = 0 if record is None else record.commit_index
+        if record is None:
+            return ()
+        self._seen_source = SeenSource(record.tags, record.acl)
+        tags_want = source_tags_want(self._operation)
+        if tags_want is None or not record.tags:
+            return ()
+        self._judge_one(view, bucket, tags_want)
+        return record.tags
+
+    def _judge_one(self, view: View, bucket: BucketRecord, want: Want) -> ObjectRecord | None:
+        """The object that ``want`` is about, if that counts. Raises: NotAllowed."""
+        rules, who = self._shared.rules.of(view, bucket), self._who
+        policy = rules.policy
+        if self._awaits_document and policy is not None and policy.asks_for_documents:
+            return None  # nothing is proposed before it was brought
+        context = with_want(self._context_for(rules), want)
+        reads = want.key != "" and want.action.startswith("s3:getobject")
+        sees_tags = (
+            policy is not None and policy.asks_for_tags_of_objects and sees_objects_tags(want)
+        )
+        record = None
+        if reads or sees_tags or want.action in OF_CONTENT:
+            record = self._find(view, bucket, want)
+        if sees_tags:
+            self.depends_on_object = True
+            context = {**context, **context_of_object(() if record is None else record.tags)}
+        ground = ground_of(who, rules, want, context, record)
+        if want.action in (PUT, DELETE):
+            self._ground = ground
+        is_allowed = ground is not None
+        if reads and record is None:
+            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject).
+            # A conditional delete still needs its grant: the key may exist when it is applied.
+            if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
+                is_allowed |= not is_denied(who, rules, want, context)
+            is_allowed = is_allowed and _may_list(who, rules, want.key, context)
+        if not is_allowed and self._is_of_own_upload(view, bucket):
+            is_allowed = not is_denied(who, rules, want, context)
+        if not is_allowed:
+            raise NotAllowed(refusal_of(who, rules, want, context, self._head.method))
+        if not self._proof:
+            self._client.note_admitted()
+        return record
+
+    def _is_of_own_upload(self, view: View, bucket: BucketRecord) -> bool:
+        """Whether one asks for what everybody may do with an upload that they began (UG: mpuoverview, permissions).
+
+        An upload that is gone counts as theirs if they may write the key: an abort may be sent again.
+        """
+        operation = self._operation
+        if not isinstance(operation, ops.AbortMultipartUpload | ops.ListParts):
+            return False
+        self.depends_on_object = True  # an older view may not have the upload yet
+        upload = view.upload(operation.upload)
+        if upload is None:
+            want = Want(PUT, operation.bucket, operation.key)
+            rules = self._shared.rules.of(view, bucket)
+            return may(self._who, rules, want, self._context_for(rules))
+        account = self._key.account or ROOT_ACCOUNT
+        return upload.bucket_id == bucket.bucket_id and upload.initiator == account != NOBODY
+
+    @property
+    def _awaits_document(self) -> bool:
+        return self._document is None and type(self._operation) in _WITH_DOCUMENT
+
+    def _find(self, view: View, bucket: BucketRecord, want: Want) -> ObjectRecord | None:
+        if want.version_id is None:
+            record = view.object(bucket.bucket_id, want.key)
+            return None if record is None or record.is_marker else record
+        try:
+            version = self._shared.cluster.parse_version_id(want.version_id)
+        except InvalidArgument:
+            return None
+        return view.version(bucket.bucket_id, want.key, version)
+
+    @cached_property
+    def _who(self) -> Asker:
+        return asker(self._key.account, self._shared.cluster.facts.owner_id)
+
+    def _context_for(self, rules: BucketRules) -> Mapping[str, str]:
+        """Condition keys and what they are for this request, if the policy asks for any."""
+        if rules.policy is None or not rules.policy.asks_for:
+            return _NO_CONTEXT
+        if self._context is None:
+            self._context = self._read_context()
+        if self._copied_tags:
+            return {**self._context, **context_of_tags(self._copied_tags)}
+        return self._context
+
+    def _read_context(self) -> Mapping[str, str]:
+        """The time is that of the first look."""
+        now_ms = self._shared.clock.wall_ms()
+        return {
+            **context_of_request(
+                self._head,
+                self._client,
+                proof=self._proof,
+                region=self._shared.cluster.facts.region,
+                now_ms=now_ms,
+            ),
+            **context_of_asker(self._who),
+            **context_of_operation(self._operation, now_ms),
+            **(self._document or _NO_CONTEXT),
+        }
+
+
+def _may_list(who: Asker, rules: BucketRules, key: str, context: Mapping[str, str]) -> bool:
+    """Whether ``who`` may send a listing that would show ``key``."""
+    want = Want(LIST, rules.name)
+    if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
+        return may(who, rules, want, context)
+    # The request's own ?prefix= says nothing about the key.
+    common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
+    return any(may(who, rules, want, common | listing) for listing in _listings_showing(key))
+
+
+def _listings_showing(key: str) -> Iterator[dict[str, str]]:
+    """Yield the condition keys of listings whose prefix is ``key`` or one of its folders."""
+    yield {}
+    parent = key[: key.rfind("/") + 1]
+    folders = [key[: at + 1] for at, character in enumerate(key) if character == "/"]
+    for prefix in dict.fromkeys((key, parent, "", *folders[:_FOLDERS_MAX])):
+        listing = {"s3:prefix": prefix, "s3:max-keys": "1"}
+        yield listing
+        if prefix in (key, parent):  # from higher up, a delimiter hides the key
+            yield listing | {"s3:delimiter": "/"}
+
+
+_LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
+_FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy
+_WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)
+WITH_SOURCE: Final = (ops.CopyObject, ops.UploadPartCopy)
+_WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload

@@ -1,0 +1,69 @@
+"""Commands marked with what their request was admitted by: apply refuses them if that does not hold any more. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from sos.catalog.schema.commands import (
+    CompleteUpload,
+    CopyObject,
+    CreateAccessKey,
+    CreateAccount,
+    CreateBucket,
+    CreateUpload,
+    DeleteObject,
+    Expire,
+    Idempotent,
+    PutObject,
+    RaiseLevel,
+    RaiseSweepFloor,
+    ReportHolders,
+    RevokeAccessKey,
+    RotateRootKey,
+)
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.commands import Command, SeenSource
+
+
+class Stamp(NamedTuple):
+    """Fields as in the commands. ``acl``: of a new object. ``seen_index``: commit index of a copy's source, 0: there is none."""
+
+    access_epoch: int
+    source_access_epoch: int
+    acl: str
+    spares_others: bool
+    seen_index: int | None
+    seen_source: SeenSource | None
+
+
+def stamped(command: Command, stamp: Stamp) -> Command:
+    """``command`` with as much of ``stamp`` as concerns it."""
+    epoch, spares_others = stamp.access_epoch, stamp.spares_others
+    match command:
+        case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
+            return command
+        case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
+            return command
+        case Idempotent():
+            raise AssertionError("a write is stamped before it is wrapped")
+        case CreateUpload():
+            return replace(command, access_epoch=epoch, acl=stamp.acl)
+        case PutObject():
+            return replace(command, access_epoch=epoch, acl=stamp.acl, spares_others=spares_others)
+        case DeleteObject() | CompleteUpload():
+            return replace(command, access_epoch=epoch, spares_others=spares_others)
+        case CopyObject():
+            seen = command.expect_commit_index
+            return replace(
+                command,
+                access_epoch=epoch,
+                acl=stamp.acl,
+                source_access_epoch=stamp.source_access_epoch,
+                expect_commit_index=stamp.seen_index if seen is None else seen,
+                seen_source=stamp.seen_source,
+                spares_others=spares_others,
+            )
+        case _:
+            return replace(command, access_epoch=epoch)

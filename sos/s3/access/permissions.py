@@ -1,0 +1,207 @@
+"""Who may do what to a bucket, by everything that it says about access. Pure.
+
+Who may: the account that owns the bucket, unless its policy denies it; others what policy or ACLs grant them (UG: how
+Amazon S3 authorizes a request). What a single key is limited to (``limited_keys``) comes on top.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.s3.access.acl import (
+    BUCKET_OWNER,
+    EVERYBODY,
+    OF_BUCKET_OWNER,
+    PRIVATE,
+    SIGNED,
+    THAT_HOLD,
+    acl_allows,
+    is_public,
+)
+from sos.s3.access.actions import OF_POLICY, Want
+from sos.s3.access.bucket_settings import (
+    Ownership,
+    PublicAccessBlock,
+    acls_disabled,
+    public_access_blocked,
+)
+from sos.s3.access.policy import Effect, Policy, Question
+from sos.s3.errors import AccessDenied, MethodNotAllowed
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.catalog.schema.model import ObjectRecord
+    from sos.catalog.schema.results import ListedObject
+    from sos.s3.errors import S3Error
+
+
+class BucketRules(NamedTuple):
+    """Everything that a bucket says about access, as of one access epoch."""
+
+    name: str
+    owner: AccountId
+    policy: Policy | None
+    ownership: Ownership
+    block: PublicAccessBlock
+    acl: str
+
+    @property
+    def has_acls(self) -> bool:
+        return self.ownership is not Ownership.ENFORCED
+
+
+class Asker(NamedTuple):
+    """Who sent a request. ``names``: what policies may call the account; none for nobody."""
+
+    account: AccountId
+    names: frozenset[str]
+    number: str = ""
+
+
+def asker(account: AccountId, root_id: str) -> Asker:
+    """The one who holds a key of ``account``. ``root_id``: canonical id of the root account."""
+    if account == NOBODY:
+        return Asker(account, frozenset())
+    canonical = AccountId(account or root_id)
+    number = account_number(canonical)
+    return Asker(account, frozenset({canonical, number}), number)
+
+
+class Ground(Enum):
+    """What lets somebody do something."""
+
+    OWNER = auto()  # the bucket is theirs
+    POLICY = auto()
+    ACL = auto()
+
+
+def may(
+    who: Asker,
+    rules: BucketRules,
+    want: Want,
+    context: Mapping[str, str],
+    record: ObjectRecord | None = None,
+) -> bool:
+    """Whether ``who`` may do ``want`` to the bucket of ``rules``. ``record``: the object that it is about, if it is there. Pure."""
+    return ground_of(who, rules, want, context, record) is not None
+
+
+def ground_of(
+    who: Asker,
+    rules: BucketRules,
+    want: Want,
+    context: Mapping[str, str],
+    record: ObjectRecord | None = None,
+) -> Ground | None:
+    """What lets ``who`` do ``want``, the strongest first; None: nothing. As ``may``."""
+    is_owner = who.account == rules.owner
+    if want.action in OF_POLICY:
+        return Ground.OWNER if is_owner else None
+    is_of_others = rules.has_acls and record is not None and record.owner != ""
+    effect = _effect(who, rules, want, context)
+    if effect is Effect.DENY:
+        return None
+    if is_owner and not (is_of_others and want.action in OF_CONTENT):
+        return Ground.OWNER
+    if effect is Effect.ALLOW and not is_of_others:
+        return Ground.POLICY
+    return Ground.ACL if rules.has_acls and _acls_allow(who, rules, want, record) else None
+
+
+def _effect(
+    who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str]
+) -> Effect | None:
+    """What the policy says, as far as the public access block lets it."""
+    policy = rules.policy
+    if policy is None:
+        return None
+    resource = f"{want.bucket}/{want.key}" if want.key else want.bucket
+    effect = policy.evaluate(Question(who.names, want.action, resource, context))
+    is_restricted = who.account != rules.owner and rules.block.restrict and policy.is_public
+    return None if effect is Effect.ALLOW and is_restricted else effect
+
+
+def refusal_of(
+    who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str], method: str
+) -> S3Error:
+    """What one is told who may not. A policy grants nobody else the policy itself: that is a 405 (S3 API: PutBucketPolicy)."""
+    if want.action in OF_POLICY and _effect(who, rules, want, context) is Effect.ALLOW:
+        return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
+    if who.account != rules.owner:
+        return AccessDenied()  # the cause would reveal the bucket's configuration
+    if is_denied(who, rules, want, context):
+        return AccessDenied(
+            message="Access Denied: the bucket policy denies this request. Change the policy with"
+            " PutBucketPolicy or DeleteBucketPolicy."
+        )
+    # The same text for a missing key, so that the message does not reveal whether a key exists.
+    return AccessDenied(
+        message="Access Denied: the object belongs to another account, or the bucket policy denies"
+        " s3:ListBucket. PutBucketOwnershipControls (BucketOwnerEnforced) gives the bucket's owner"
+        " every object."
+    )
+
+
+def is_denied(who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str]) -> bool:
+    """Whether the policy forbids ``want``, whoever else may allow it."""
+    return _effect(who, rules, want, context) is Effect.DENY
+
+
+# What the owner of a bucket may not do with objects that belong to others, unless their ACLs say so.
+OF_CONTENT: Final = frozenset(
+    {
+        *("s3:getobject", "s3:getobjectversion", "s3:getobjectacl", "s3:getobjectversionacl"),
+        *("s3:putobjectacl", "s3:putobjectversionacl"),
+    }
+)
+
+
+def _acls_allow(who: Asker, rules: BucketRules, want: Want, record: ObjectRecord | None) -> bool:
+    grantees = set(who.names)
+    if not rules.block.ignore_acls:
+        grantees.add(EVERYBODY)
+        if who.account != NOBODY:
+            grantees.add(SIGNED)
+    if who.account == rules.owner:
+        grantees.add(BUCKET_OWNER)
+    if acl_allows(rules.acl, want.action, frozenset(grantees), of_object=False):
+        return True
+    if record is None or want.action not in OF_CONTENT:
+        return False
+    return who.account == owner_of(record, rules) or acl_allows(
+        record.acl, want.action, frozenset(grantees), of_object=True
+    )
+
+
+def owner_of(record: ObjectRecord | ListedObject, rules: BucketRules) -> AccountId:
+    """Whose an object is, where ACLs count."""
+    if not record.owner:
+        return rules.owner
+    return AccountId("") if record.owner == ROOT_ACCOUNT else record.owner
+
+
+def check_acl(rules: BucketRules, acl: str) -> None:
+    """That a bucket takes this ACL, for itself or for an object. Raises: NotAllowed."""
+    if not rules.has_acls and acl not in THAT_HOLD:
+        raise NotAllowed(acls_disabled())
+    if rules.block.block_acls and is_public(acl):
+        raise NotAllowed(public_access_blocked("ACL", "BlockPublicAcls"))
+
+
+def stored_acl(who: Asker, rules: BucketRules, acl: str) -> str:
+    """The ACL that an object gets for what its request asks for; empty: the bucket's owner owns it, and nobody else may.
+
+    Raises: NotAllowed.
+    """
+    check_acl(rules, acl)
+    if not rules.has_acls:
+        return ""
+    if who.account == rules.owner:
+        return "" if acl in OF_BUCKET_OWNER else acl
+    if rules.ownership is Ownership.PREFERRED and acl == "bucket-owner-full-control":
+        return ""
+    return acl or PRIVATE

@@ -1,0 +1,296 @@
+"""Bucket policies: what the owner of a bucket wrote about who may do what. Pure.
+
+Source: s3.md 1.3 (S3 API: PutBucketPolicy; IAM: policy grammar, evaluation logic). A statement that denies beats every
+one that allows; what no statement names is not allowed by the policy. Whatever could not be evaluated (an action, a
+key or an operator that is not known here, a variable, a principal that is no account) is refused when the policy is set.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from sos.catalog.schema.model import CANONICAL_ID
+from sos.s3.access.actions import ACTIONS, OBJECT
+from sos.s3.access.policy_conditions import (
+    OF_LOCKS,
+    OF_OBJECTS_TAG,
+    OF_REQUESTS_TAG,
+    TAG_KEYS,
+    Condition,
+    Pattern,
+    parse_conditions,
+)
+from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+
+POLICY_BYTES_MAX: Final = 20 * 1024
+_QUESTION_MARKS_MAX: Final = 100  # see ``Pattern``
+ARN_PREFIX: Final = "arn:aws:s3:::"
+_VERSIONS: Final = ("2012-10-17", "2008-10-17")
+_WITH_VARIABLES: Final = "2012-10-17"
+_ACCOUNT: Final = re.compile(r"(?:arn:aws:iam::)?(\d{12})(?::root)?", re.ASCII)
+POLICY_FIELDS: Final = frozenset({"Version", "Id", "Statement"})
+PRINCIPAL_FIELDS: Final = frozenset({"AWS", "CanonicalUser"})
+STATEMENT_FIELDS: Final = frozenset(
+    {
+        *("Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction"),
+        *("Resource", "NotResource", "Condition"),
+    }
+)
+
+
+class Effect(Enum):
+    """What a statement, and a whole policy, says of a request."""
+
+    ALLOW = "Allow"
+    DENY = "Deny"
+
+
+class Question(NamedTuple):
+    """May this one do that? ``names``: all that a policy may call who asks; empty: nobody knows who it is.
+
+    ``action`` in lower case; ``resource``: ``bucket`` or ``bucket/key``; ``context``: condition keys of the request.
+    """
+
+    names: frozenset[str]
+    action: str
+    resource: str
+    context: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Statement:
+    """``principals is None``: everybody. Each ``is_not``: all but what is listed."""
+
+    effect: Effect
+    principals: frozenset[str] | None
+    is_not_principals: bool
+    actions: tuple[Pattern, ...]
+    is_not_actions: bool
+    resources: tuple[Pattern, ...]
+    is_not_resources: bool
+    conditions: tuple[Condition, ...]
+
+    def applies(self, question: Question) -> bool:
+        """Whether it speaks of this request."""
+        is_named = self.principals is None or not self.principals.isdisjoint(question.names)
+        if is_named is self.is_not_principals:
+            return False
+        if _any_matches(self.actions, question.action) is self.is_not_actions:
+            return False
+        if _any_matches(self.resources, question.resource) is self.is_not_resources:
+            return False
+        return all(condition.holds(question.context) for condition in self.conditions)
+
+    @property
+    def is_public(self) -> bool:
+        """Whether it opens something to people whom the owner cannot know (UG: the meaning of "public")."""
+        return (
+            self.effect is Effect.ALLOW
+            and (self.principals is None or self.is_not_principals)
+            and not any(condition.narrows for condition in self.conditions)
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Policy:
+    """A policy that can be evaluated. ``asks_for``: the keys of the context that a question needs."""
+
+    statements: tuple[Statement, ...]
+    asks_for: frozenset[str]
+
+    def evaluate(self, question: Question) -> Effect | None:
+        """DENY if any statement says so, else ALLOW if one does, else None: nothing is said."""
+        effects = {each.effect for each in self.statements if each.applies(question)}
+        if Effect.DENY in effects:
+            return Effect.DENY
+        return Effect.ALLOW if effects else None
+
+    @property
+    def is_public(self) -> bool:
+        return any(statement.is_public for statement in self.statements)
+
+    @cached_property
+    def asks_for_tags_of_objects(self) -> bool:
+        return any(key.startswith(OF_OBJECTS_TAG) for key in self.asks_for)
+
+    @cached_property
+    def asks_for_documents(self) -> bool:
+        """For what a request may say in its document instead of a header."""
+        return any(key.startswith((OF_REQUESTS_TAG, TAG_KEYS, OF_LOCKS)) for key in self.asks_for)
+
+    @property
+    def principals(self) -> frozenset[str]:
+        """Every account that it names, by canonical id or number."""
+        return frozenset().union(*(each.principals or () for each in self.statements))
+
+
+def _any_matches(patterns: tuple[Pattern, ...], text: str) -> bool:
+    return any(pattern.matches(text) for pattern in patterns)
+
+
+# --- parsing --------------------------------------------------------------------------------------
+def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
+    """The policy of ``bucket``. Raises: PolicyTooLarge, MalformedPolicy."""
+    document = _checked(load_policy_json(data), POLICY_FIELDS)
+    if data.count(b"?") > _QUESTION_MARKS_MAX:
+        raise MalformedPolicy(message="The policy has too many wildcards")
+    version = document.get("Version", "2008-10-17")
+    if version not in _VERSIONS:
+        raise MalformedPolicy(
+            message=f"The policy must contain a valid version string, not {version!r}"
+        )
+    if not isinstance(document.get("Id", ""), str):
+        raise MalformedPolicy(message="Policy has an invalid Id")
+    statements = document.get("Statement")
+    rows = statements if isinstance(statements, list) else [statements]
+    if not rows:
+        raise MalformedPolicy(message="Could not parse the policy: Statement is empty!")
+    if version == _WITH_VARIABLES and b"${" in data:
+        raise MalformedPolicy(message="Policy variables are not supported")
+    parsed = tuple([_parse_statement(row, bucket) for row in rows])
+    keys = frozenset([condition.key for each in parsed for condition in each.conditions])
+    return Policy(statements=parsed, asks_for=keys)
+
+
+def load_policy_json(data: bytes) -> dict[str, Any]:
+    """The JSON object of a policy in UTF-8. Raises: PolicyTooLarge, MalformedPolicy."""
+    if len(data) > POLICY_BYTES_MAX:
+        raise PolicyTooLarge
+    if not data.lstrip().startswith(b"{"):
+        raise MalformedPolicy(message="Policies must be valid JSON and the first byte must be '{'")
+    try:
+        document: dict[str, Any] = json.loads(data.decode(), object_pairs_hook=_object)
+        json.dumps(document, ensure_ascii=False).encode()  # half a character fits in no answer
+    except json.JSONDecodeError as error:
+        raise MalformedPolicy(message=f"This policy contains invalid Json: {error}") from error
+    except (ValueError, RecursionError) as error:
+        raise MalformedPolicy(message="This policy contains invalid Json") from error
+    return document
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """A name twice would mean one thing to its writer and another to us."""
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in found:
+            raise MalformedPolicy(
+                message=f"This policy contains invalid Json: {name!r} is repeated"
+            )
+        found[name] = value
+    return found
+
+
+def _checked(document: object, known: frozenset[str]) -> dict[str, Any]:
+    if not isinstance(document, dict):
+        raise MalformedPolicy(message="Statement is not an object")
+    for name in document:
+        if name not in known:
+            raise MalformedPolicy(message=f"Unknown field {name}")
+    return document
+
+
+def _parse_statement(row: object, bucket: str) -> Statement:
+    row = _checked(row, STATEMENT_FIELDS)
+    if not isinstance(row.get("Sid", ""), str):
+        raise MalformedPolicy(message="Policy has an invalid Sid")
+    try:
+        effect = Effect(row.get("Effect"))
+    except ValueError as error:
+        raise MalformedPolicy(message=f"Invalid effect: {row.get('Effect')!r}") from error
+    principal, is_not_principals = _one_of(row, "Principal")
+    actions, is_not_actions = _one_of(row, "Action")
+    resources, is_not_resources = _one_of(row, "Resource")
+    action_texts = _texts(actions, "action")
+    resource_texts = _texts(resources, "resource")
+    for text in resource_texts:
+        _check_resource(text, bucket)
+    if not is_not_actions and not is_not_resources:
+        _check_actions(action_texts, resource_texts, bucket)
+    else:
+        for text in action_texts:
+            _check_action_exists(text)
+    return Statement(
+        effect=effect,
+        principals=_parse_principal(principal),
+        is_not_principals=is_not_principals,
+        actions=tuple([Pattern(text.lower()) for text in action_texts]),
+        is_not_actions=is_not_actions,
+        resources=tuple([Pattern(text.removeprefix(ARN_PREFIX)) for text in resource_texts]),
+        is_not_resources=is_not_resources,
+        conditions=parse_conditions(row["Condition"]) if "Condition" in row else (),
+    )
+
+
+def _one_of(row: dict[str, Any], name: str) -> tuple[Any, bool]:
+    """The element ``name``, or ``Not``-``name`` and True."""
+    given = [each for each in (name, f"Not{name}") if each in row]
+    if len(given) != 1:
+        raise MalformedPolicy(
+            message=f"Missing required field {name}" if not given else f"Two of {name}"
+        )
+    return row[given[0]], given[0] != name
+
+
+def _texts(value: object, what: str) -> list[str]:
+    items = value if isinstance(value, list) else [value]
+    texts = [item for item in items if isinstance(item, str) and item]
+    if not texts or len(texts) != len(items):
+        raise MalformedPolicy(message=f"Policy has invalid {what}")
+    return texts
+
+
+def _parse_principal(value: object) -> frozenset[str] | None:
+    """Accounts by number or canonical id; None: everybody."""
+    if value == "*":
+        return None
+    if not isinstance(value, dict) or not value or not value.keys() <= PRINCIPAL_FIELDS:
+        raise MalformedPolicy(message="Invalid principal in policy")
+    names: set[str] = set()
+    for kind, given in value.items():
+        for text in _texts(given, "principal"):
+            if kind == "AWS" and text == "*":
+                return None
+            form = _ACCOUNT if kind == "AWS" else CANONICAL_ID
+            found = form.fullmatch(text)
+            if found is None:
+                raise MalformedPolicy(message=f"Invalid principal in policy: {text!r}")
+            names.add(found[form.groups])
+    return frozenset(names)
+
+
+def _check_resource(text: str, bucket: str) -> None:
+    """A policy speaks of its own bucket alone."""
+    name = text.removeprefix(ARN_PREFIX).partition("/")[0]
+    if not text.startswith(ARN_PREFIX) or not Pattern(name).matches(bucket):
+        raise MalformedPolicy(message=f"Policy has invalid resource: {text!r}")
+
+
+def _check_actions(actions: list[str], resources: list[str], bucket: str) -> None:
+    """Every action must be one that a resource of the statement can be asked for."""
+    paths = [text.removeprefix(ARN_PREFIX) for text in resources]
+    on_objects = any("/" in path or path.endswith("*") for path in paths)
+    on_bucket = any(Pattern(path).matches(bucket) for path in paths)
+    for text in dict.fromkeys(actions):
+        if any(on_objects if ACTIONS[each] is OBJECT else on_bucket for each in _actions_of(text)):
+            continue
+        _check_action_exists(text)
+        raise MalformedPolicy(
+            message=f"Action does not apply to any resource(s) in statement: {text!r}"
+        )
+
+
+def _check_action_exists(text: str) -> None:
+    if not any(_actions_of(text)):
+        raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
+
+
+def _actions_of(text: str) -> Iterator[str]:
+    """The actions that a pattern names, one after the other: most questions end with the first."""
+    pattern = Pattern(text.lower())
+    return (action for action in ACTIONS if pattern.matches(action))

@@ -1,0 +1,158 @@
+"""What a request has of the condition keys that policies ask for (``policy_conditions.KEYS``). Pure.
+
+Source: IAM, global condition context keys; S3, condition keys for Amazon S3.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.lifecycle import DAY_MS
+from sos.s3.access.policy_conditions import (
+    OF_LOCKS,
+    OF_OBJECTS_TAG,
+    OF_REQUESTS_TAG,
+    SEPARATOR,
+    TAG_KEYS,
+)
+from sos.s3.access.signature_context import context_of_signature
+from sos.s3.http.head import with_query_headers
+from sos.s3.routing import operations as ops
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.catalog.schema.commands import DeleteEntry
+    from sos.catalog.schema.model import ObjectLock
+    from sos.s3.access.actions import Want
+    from sos.s3.access.permissions import Asker
+    from sos.s3.documents.tagging import Tags
+    from sos.s3.exchange import Client
+    from sos.s3.http.head import RequestHead
+
+SIGNED, PRESIGNED, FORM = "REST-HEADER", "REST-QUERY-STRING", "POST"  # s3:authType
+
+_HEADERS: Final = {
+    "referer": "aws:referer",
+    "user-agent": "aws:useragent",
+    "if-match": "s3:if-match",
+    "if-none-match": "s3:if-none-match",
+}
+_PARAMETERS: Final = ("prefix", "delimiter", "max-keys")
+_CREATING: Final = (
+    ops.PutObject,
+    ops.PostObject,
+    ops.CopyObject,
+    ops.CompleteMultipartUpload,
+)
+_ON_THE_WAY: Final = (ops.CreateMultipartUpload, ops.UploadPart, ops.UploadPartCopy)
+_WITH_OBJECTS_TAGS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
+
+
+def context_of_request(
+    head: RequestHead, client: Client, *, proof: str, region: str, now_ms: int
+) -> dict[str, str]:
+    """What head and connection say. ``proof``: how it was signed, as S3 calls it; empty: it was not."""
+    if proof == PRESIGNED:
+        head = with_query_headers(head)
+    now_s = str(now_ms / 1000)
+    found = {
+        "aws:currenttime": now_s,
+        "aws:epochtime": now_s,
+        "aws:securetransport": "true" if client.scheme == "https" else "false",
+        "aws:principalisawsservice": "false",
+        "aws:requestedregion": region,
+        "aws:viaawsservice": "false",
+    }
+    if client.address:
+        found["aws:sourceip"] = client.address
+    if client.tls_version:
+        found["s3:tlsversion"] = client.tls_version
+    if proof:
+        found["s3:authtype"] = proof
+        found |= context_of_signature(head, is_form=proof == FORM, now_ms=now_ms)
+    found |= {key: head.headers[name] for name, key in _HEADERS.items() if name in head.headers}
+    found |= {
+        f"s3:{name.lower()}": head.params[name] for name in _PARAMETERS if name in head.params
+    }
+    return found | {
+        f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
+    }
+
+
+def context_of_asker(who: Asker) -> dict[str, str]:
+    """Who asks. Keys belong to accounts: each is what AWS calls the root user of its account."""
+    if not who.number:
+        return {"aws:principaltype": "Anonymous"}
+    return {
+        "aws:principaltype": "Account",
+        "aws:principalaccount": who.number,
+        "aws:principalarn": f"arn:aws:iam::{who.number}:root",
+        "aws:userid": who.number,
+    }
+
+
+def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[str, str]:
+    """What it does, and what a new object is to get."""
+    found = context_of_tags(getattr(operation, "tags", None) or ())
+    lock: ObjectLock | None = getattr(operation, "lock", None)
+    if lock is not None:
+        found |= context_of_lock(lock, now_ms)
+    if isinstance(operation, ops.CopyObject | ops.UploadPartCopy):
+        # The header has many forms of one name: a denial of one must mean them all.
+        found["s3:x-amz-copy-source"] = f"{operation.source.bucket}/{operation.source.key}"
+    if isinstance(operation, _CREATING):
+        found["s3:objectcreationoperation"] = "true"
+    elif isinstance(operation, _ON_THE_WAY):
+        found["s3:objectcreationoperation"] = "false"
+    return found
+
+
+def with_want(context: Mapping[str, str], want: Want) -> Mapping[str, str]:
+    """With the version that ``want`` is about: of a copy's source, of one key among many, or the one in the request."""
+    if want.version_id is None:
+        return context
+    return {**context, "s3:versionid": want.version_id}
+
+
+def with_entry(context: Mapping[str, str], entry: DeleteEntry) -> Mapping[str, str]:
+    """For one key of a DeleteObjects: its ETag stands where another request has a header, which counts for no key."""
+    found = {key: value for key, value in context.items() if key != "s3:if-match"}
+    if entry.etag is not None:
+        found["s3:if-match"] = entry.etag
+    return found
+
+
+def context_of_tags(tags: Tags) -> dict[str, str]:
+    """Tags that a request brings, by header, field or document."""
+    if not tags:
+        return {}
+    return {
+        TAG_KEYS: SEPARATOR.join([key for key, _ in tags]),
+        **{f"{OF_REQUESTS_TAG}{key.lower()}": value for key, value in tags},
+    }
+
+
+def context_of_lock(lock: ObjectLock, now_ms: int) -> dict[str, str]:
+    """A retention or a legal hold that a request brings."""
+    found = {}
+    if lock.legal_hold is not None:
+        found[f"{OF_LOCKS}legal-hold"] = "ON" if lock.legal_hold else "OFF"
+    if lock.mode is not None:
+        found[f"{OF_LOCKS}mode"] = lock.mode.name
+        found[f"{OF_LOCKS}retain-until-date"] = str(lock.until_ms / 1000)
+        days = (lock.until_ms - now_ms) / DAY_MS
+        found[f"{OF_LOCKS}remaining-retention-days"] = f"{days:.6f}"
+    return found
+
+
+def context_of_object(tags: Tags) -> dict[str, str]:
+    """The tags that an object has."""
+    return {f"{OF_OBJECTS_TAG}{key.lower()}": value for key, value in tags}
+
+
+def sees_objects_tags(want: Want) -> bool:
+    """Whether policies may ask for the object's tags, when it is about ``want`` (S3, actions and condition keys)."""
+    return want.key != "" and (
+        want.action.startswith(_WITH_OBJECTS_TAGS) or want.action.endswith("tagging")
+    )

@@ -1,0 +1,121 @@
+"""Converts a bucket policy as a client sent it into the text to store. Pure.
+
+The stored text is always UTF-8 with AWS's field names, so every release can evaluate it in every
+compatibility mode. Checks that are stricter than those of an earlier release belong here and not
+in ``parse_bucket_policy``, which also reads the stored policies.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any, Final
+
+from sos.base.text_input import decode_text
+from sos.s3.access.policy import (
+    POLICY_BYTES_MAX,
+    POLICY_FIELDS,
+    PRINCIPAL_FIELDS,
+    STATEMENT_FIELDS,
+    load_policy_json,
+    parse_bucket_policy,
+)
+from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+
+# UTF-32 takes four bytes for an ASCII character, and four for the byte order mark.
+_ENCODED_BYTES_MAX: Final = 4 * POLICY_BYTES_MAX + 4
+
+
+def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
+    """Validate the policy of ``bucket`` and return the bytes to store.
+
+    A policy in plain UTF-8 and AWS's spelling is stored byte for byte.
+
+    Raises: PolicyTooLarge, MalformedPolicy.
+    """
+    text = _to_utf8(data)
+    document = load_policy_json(text)
+    respelled = _with_aws_spelling(document)
+    if respelled == document:
+        _validate(text, bucket)
+        return text
+    if minio_compat:
+        text = _serialize(respelled)
+    try:
+        _validate(text, bucket)
+    except MalformedPolicy as error:
+        if not minio_compat and _is_valid(respelled, bucket):
+            message = f"{error.message}. SOS accepts this spelling with --s3-compat minio."
+            raise MalformedPolicy(message=message) from error
+        raise
+    return text
+
+
+def _to_utf8(data: bytes) -> bytes:
+    if len(data) > _ENCODED_BYTES_MAX:
+        raise PolicyTooLarge
+    try:
+        text = decode_text(data).encode()
+    except ValueError as error:
+        raise MalformedPolicy(message=f"This policy contains invalid Json: {error}") from error
+    differs_in_line_ends_only = text.split() == data.split()
+    return data if differs_in_line_ends_only else text
+
+
+def _validate(text: bytes, bucket: str) -> None:
+    parse_bucket_policy(text, bucket)
+    if b"\\u" in text:  # an escape such as \u0024 could hide a policy variable from the check
+        parse_bucket_policy(_serialize(load_policy_json(text)), bucket)
+
+
+def _is_valid(document: dict[str, Any], bucket: str) -> bool:
+    with suppress(MalformedPolicy, PolicyTooLarge):
+        _validate(_serialize(document), bucket)
+        return True
+    return False
+
+
+def _serialize(document: dict[str, Any]) -> bytes:
+    return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def _with_aws_spelling(document: dict[str, Any]) -> dict[str, Any]:
+    """The policy without the liberties that MinIO allows: any case in field names, unset fields."""
+    policy = _respell(document, POLICY_FIELDS)
+    if policy.get("Id", "") is None:
+        del policy["Id"]
+    statements = policy.get("Statement")
+    if isinstance(statements, list):
+        policy["Statement"] = [_respell_statement(statement) for statement in statements]
+    elif statements is not None:
+        policy["Statement"] = _respell_statement(statements)
+    return policy
+
+
+def _respell_statement(value: object) -> object:
+    if not isinstance(value, dict):
+        return value
+    statement = _respell(value, STATEMENT_FIELDS)
+    if statement.get("Sid", "") is None:
+        del statement["Sid"]
+    for name in ("Principal", "Action", "Resource"):
+        # An empty field is dropped only beside its counterpart. Alone, it is an error.
+        for unset, other in ((f"Not{name}", name), (name, f"Not{name}")):
+            if statement.get(other) and statement.get(unset, "") in (None, [], {}):
+                del statement[unset]
+    for name in ("Principal", "NotPrincipal"):
+        if isinstance(statement.get(name), dict):
+            statement[name] = _respell(statement[name], PRINCIPAL_FIELDS)
+    return statement
+
+
+def _respell(fields: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:
+    """Give each field the case of its ``known`` name. Raises: MalformedPolicy."""
+    spellings = {name.lower(): name for name in known}
+    respelled: dict[str, Any] = {}
+    for given, value in fields.items():
+        name = spellings.get(given.lower(), given)
+        if name in respelled:
+            raise MalformedPolicy(message=f"The field {name} is repeated in another case")
+        respelled[name] = value
+    return respelled

@@ -1,0 +1,50 @@
+"""What buckets say about access, read from the catalog and parsed once for each change of it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import BucketSetting
+from sos.s3.access.bucket_settings import block_of, ownership_of
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy import parse_bucket_policy
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.store.views import View
+
+_RULES_MAX: Final = 1024  # buckets whose settings are kept parsed
+
+
+class RulesCache:
+    """The rules of buckets, parsed once for each access epoch."""
+
+    def __init__(self) -> None:
+        self._rules: dict[tuple[int, int], BucketRules] = {}
+
+    def of(self, view: View, bucket: BucketRecord) -> BucketRules:
+        """The rules of ``bucket`` as it is in ``view``."""
+        place = (bucket.bucket_id, bucket.access_epoch)
+        rules = self._rules.get(place)
+        if rules is None:
+            if len(self._rules) >= _RULES_MAX:
+                self._rules.clear()
+            rules = self._rules[place] = _read_rules(view, bucket)
+        return rules
+
+
+def _read_rules(view: View, bucket: BucketRecord) -> BucketRules:
+    def stored(setting: BucketSetting) -> bytes | None:
+        if not bucket.configured >> setting.value & 1:
+            return None
+        return view.setting(bucket.bucket_id, setting)
+
+    policy = stored(BucketSetting.POLICY)
+    return BucketRules(
+        name=bucket.name,
+        owner=bucket.owner,
+        policy=None if policy is None else parse_bucket_policy(policy, bucket.name),
+        ownership=ownership_of(stored(BucketSetting.OWNERSHIP)),
+        block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
+        acl=(stored(BucketSetting.ACL) or b"").decode(),
+    )

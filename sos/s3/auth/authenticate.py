@@ -1,0 +1,128 @@
+"""The one gate: every request passes here, and only here becomes an ``Exchange`` (design 11).
+
+An access key that was seen once is remembered: a node's own knowledge may let a request go on, because
+every use case looks the key up again in the view, or the log entry, that decides. It never refuses: before
+a refusal the key is looked up after a read barrier (design 5.1).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord
+from sos.s3.auth import sigv2
+from sos.s3.auth.sigv4 import (
+    EVERY_REGION,
+    Anonymous,
+    SigningKeys,
+    as_anonymous,
+    parse_authorization,
+    verify,
+)
+from sos.s3.errors import AccessDenied, InvalidAccessKeyId, S3Error
+from sos.s3.routing.target import Kind
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from sos.base.clock import Clock
+    from sos.catalog.store.views import View
+    from sos.s3.auth.sigv4 import Claim, Verified
+    from sos.s3.http.head import RequestHead
+    from sos.s3.routing.target import S3Settings, Target
+    from sos.service.catalog_client import CatalogAccess
+
+_RECORDS_MAX: Final = 4096
+# A client that does not know the region yet signs these requests for the global endpoint of AWS.
+_DISCOVERY: Final = (Kind.GET_BUCKET_LOCATION, Kind.LIST_BUCKETS)
+_GLOBAL_REGION: Final = ("us-east-1",)
+ANONYMOUS_KEY: Final = AccessKeyRecord(
+    access_key=ANONYMOUS,
+    secret_key="",  # proves nothing: ``verify`` refuses it
+    root=False,
+    enabled=True,
+    created_ms=0,
+    account=NOBODY,
+)
+
+
+class Gate:
+    """Proves who sent a request."""
+
+    def __init__(self, access: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
+        self._access = access
+        self._settings = settings
+        self._clock = clock
+        self._keys = SigningKeys()
+        self._records: dict[str, AccessKeyRecord] = {}
+
+    async def admit(self, head: RequestHead, target: Target) -> tuple[Verified, AccessKeyRecord]:
+        """Who sent the request, and the key's record: its limits never change. Raises: the errors of s3.md 3.4; Unavailable."""
+        claim = self._parse_claim(head, target)
+        if isinstance(claim, Anonymous):
+            await self.admit_nobody(target.bucket)
+            return as_anonymous(head), ANONYMOUS_KEY
+        record = self._records.get(claim.access_key) or self._access.peek(
+            lambda view: _enabled(view, claim.access_key)
+        )
+        if record is not None:
+            try:
+                verified = self._verify(claim, record.secret_key, head)
+            except S3Error:
+                self._records.pop(claim.access_key, None)
+            else:
+                self._remember(record)
+                return verified, record
+        return await self._admit_surely(claim, head)
+
+    async def admit_nobody(self, bucket: str) -> None:
+        """Let a request without a signature go on to a bucket that says who may do what, and to no other.
+
+        Whoever is nobody learns nothing of the rest, not even which buckets exist. Raises: AccessDenied, Unavailable.
+        """
+
+        def may_be_public(view: View) -> bool:
+            record = view.bucket(bucket)
+            return record is not None and record.access_epoch > 0
+
+        if bucket and (self._access.peek(may_be_public) or await self._access.read(may_be_public)):
+            return
+        raise AccessDenied
+
+    async def find_key(self, access_key: str) -> AccessKeyRecord | None:
+        """A valid access key, for what proves itself in another way than by its head. Raises: Unavailable."""
+        return await self._access.read(lambda view: _enabled(view, access_key))
+
+    def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:
+        settings, now_ms = self._settings, self._clock.wall_ms()
+        if sigv2.is_used(head):
+            return sigv2.parse_claim(head, target, settings, now_ms)
+        others: Container[str] = EVERY_REGION
+        if not settings.any_region:
+            others = _GLOBAL_REGION if target.kind in _DISCOVERY else ()
+        return parse_authorization(
+            head, region=settings.region, now_ms=now_ms, other_regions=others
+        )
+
+    def _verify(self, claim: Claim | sigv2.ClaimV2, secret_key: str, head: RequestHead) -> Verified:
+        if isinstance(claim, sigv2.ClaimV2):
+            return sigv2.verify(claim, secret_key)
+        return verify(claim, secret_key, head, self._keys, minio_compat=self._settings.minio_compat)
+
+    async def _admit_surely(
+        self, claim: Claim | sigv2.ClaimV2, head: RequestHead
+    ) -> tuple[Verified, AccessKeyRecord]:
+        record = await self._access.read(lambda view: _enabled(view, claim.access_key))
+        if record is None:
+            raise InvalidAccessKeyId(claim.access_key)
+        return self._verify(claim, record.secret_key, head), record
+
+    def _remember(self, record: AccessKeyRecord) -> None:
+        if len(self._records) >= _RECORDS_MAX:
+            self._records.clear()
+        self._records[record.access_key] = record
+
+
+def _enabled(view: View, access_key: str) -> AccessKeyRecord | None:
+    record = view.access_key(AccessKeyId(access_key))
+    return record if record is not None and record.enabled else None

@@ -1,0 +1,588 @@
+"""Proof of who sent a request: AWS Signature Version 4, in headers and presigned URLs. Pure.
+
+Source: s3.md 3.1-3.4 (SigV4: sig-v4-header-based-auth, sigv4-query-string-auth). Two steps, so that the caller can look
+the secret up in between: ``parse_authorization`` judges form, region and date; ``verify`` the signature.
+Signatures, secrets and signing keys are never logged, and no error carries a secret.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+from collections.abc import Container, Iterator
+from dataclasses import dataclass
+from enum import Enum
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from sos.base.limits import CLOCK_SKEW_S_MAX
+from sos.catalog.schema.model import ANONYMOUS
+from sos.s3.auth.canonical import canonical_requests, with_removed_headers
+from sos.s3.errors import (
+    AccessDenied,
+    AuthorizationHeaderMalformed,
+    AuthorizationQueryParametersError,
+    HeadersNotSigned,
+    InvalidAccessKeyId,
+    InvalidArgument,
+    InvalidRequest,
+    InvalidToken,
+    RequestExpired,
+    RequestTimeTooSkewed,
+    SignatureDoesNotMatch,
+)
+from sos.s3.http.head import RequestHead, has_sigv2_query, printable
+from sos.s3.protocol.dates import format_amz_date, format_iso, parse_amz_date, parse_request_date
+
+ALGORITHM: Final = "AWS4-HMAC-SHA256"
+UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
+EMPTY_SHA256: Final = hashlib.sha256(b"").hexdigest()
+EXPIRES_S_MAX: Final = 604_800  # a week (SigV4: sigv4-query-string-auth)
+_CACHED_CHARS_MAX: Final = 512
+_NO_REGIONS: Final[frozenset[str]] = frozenset()
+SIGNING_KEYS_MAX: Final = 1024  # cached; one per access key, day and region
+
+_SIGV4A: Final = "AWS4-ECDSA-P256-SHA256"
+_HEADER_PARTS: Final = ("Credential", "SignedHeaders", "Signature")
+_QUERY_NAMES: Final = (
+    *("X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Date"),
+    *("X-Amz-Expires", "X-Amz-SignedHeaders", "X-Amz-Signature"),
+)
+_HEX_64: Final = re.compile(r"[0-9a-fA-F]{64}", re.ASCII)
+_NUMBER: Final = re.compile(r"\d{1,9}", re.ASCII)
+_ONE_MECHANISM: Final = (
+    "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter"
+    " or the Authorization header should be specified"
+)
+_WRONG_MECHANISM: Final = (
+    "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256."
+)
+
+
+class PayloadMode(Enum):
+    """How the body travels and what of it is signed (s3.md 3.2)."""
+
+    SIGNED = "64 hex digits"
+    UNSIGNED = UNSIGNED_PAYLOAD
+    CHUNKED_SIGNED = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
+    CHUNKED_SIGNED_TRAILER = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
+    CHUNKED_UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Payload:
+    """``x-amz-content-sha256``. ``text`` is what the canonical request holds; ``sha256`` only with SIGNED."""
+
+    mode: PayloadMode
+    text: str
+    sha256: bytes | None = None
+    allows_small_chunks: bool = False
+
+    @property
+    def is_chunked(self) -> bool:
+        """Whether the body is aws-chunked."""
+        return self.mode is not PayloadMode.SIGNED and self.mode is not PayloadMode.UNSIGNED
+
+    @property
+    def has_signed_chunks(self) -> bool:
+        """Whether each chunk carries a signature."""
+        return self.mode in (PayloadMode.CHUNKED_SIGNED, PayloadMode.CHUNKED_SIGNED_TRAILER)
+
+
+_KNOWN_PAYLOADS: Final = {
+    mode.value: Payload(mode=mode, text=mode.value)
+    for mode in PayloadMode
+    if mode is not PayloadMode.SIGNED
+} | {  # nearly every request without a body
+    EMPTY_SHA256: Payload(
+        mode=PayloadMode.SIGNED, text=EMPTY_SHA256, sha256=bytes.fromhex(EMPTY_SHA256)
+    )
+}
+UNSIGNED: Final = _KNOWN_PAYLOADS[UNSIGNED_PAYLOAD]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Anonymous:
+    """Nothing was sent to say who asks."""
+
+
+class Claim(NamedTuple):
+    """Who a request says it is from; not yet proven. ``signed_headers``: lower case, in order of name."""
+
+    access_key: str
+    date: str
+    region: str
+    timestamp: str
+    signed_headers: tuple[str, ...]
+    signature: str
+    presigned: bool
+    payload: Payload
+    scope: str
+
+
+class Verified(NamedTuple):
+    """A proven claim, with what the signatures of chunks and trailers continue from."""
+
+    access_key: str
+    presigned: bool
+    payload: Payload
+    seed_signature: str
+    timestamp: str
+    scope: str
+    signing_key: SigningKey
+
+
+def as_anonymous(head: RequestHead) -> Verified:
+    """What a request without a signature comes with. Raises: InvalidArgument."""
+    text = head.headers.get("x-amz-content-sha256")
+    payload = parse_payload(text) if text else UNSIGNED
+    return without_chunk_signatures(ANONYMOUS, payload, presigned=False)
+
+
+def without_chunk_signatures(access_key: str, payload: Payload, *, presigned: bool) -> Verified:
+    """The result for a request that has no Version 4 signature for chunks to continue from."""
+    assert not payload.has_signed_chunks, "the caller refuses signed chunks"
+    return Verified(
+        access_key=access_key,
+        presigned=presigned,
+        payload=payload,
+        seed_signature="",
+        timestamp="",
+        scope="",
+        signing_key=_NO_KEY,
+    )
+
+
+class SigningKey:
+    """The key of one access key, day and region. Its set-up is done once: each signature starts from a copy."""
+
+    __slots__ = ("_keyed",)
+
+    def __init__(self, key: bytes) -> None:
+        self._keyed = hmac.new(key, digestmod="sha256")
+
+    def sign(self, text: str) -> str:
+        """The signature of ``text``, in lower-case hex."""
+        running = self._keyed.copy()
+        running.update(text.encode())
+        return running.hexdigest()
+
+
+_NO_KEY: Final = SigningKey(b"")
+
+
+class SigningKeys:
+    """Cache of derived signing keys. One object per gateway; forgets all when full (a day's keys do not add up)."""
+
+    def __init__(self) -> None:
+        self._keys: dict[tuple[str, str, str], SigningKey] = {}
+
+    def derive(self, secret_key: str, date: str, region: str) -> SigningKey:
+        """The signing key for one day and region (SigV4: HMAC chain)."""
+        wanted = (secret_key, date, region)
+        signing_key = self._keys.get(wanted)
+        if signing_key is None:
+            key = f"AWS4{secret_key}".encode()
+            for step in (date, region, "s3", "aws4_request"):
+                key = hmac.digest(key, step.encode(), "sha256")
+            if len(region) > _CACHED_CHARS_MAX:  # The sender chooses the region name.
+                return SigningKey(key)
+            if len(self._keys) >= SIGNING_KEYS_MAX:
+                self._keys.clear()
+            signing_key = self._keys[wanted] = SigningKey(key)
+        return signing_key
+
+
+# --- step one: what is claimed ----------------------------------------------------------------------
+class _EveryRegion:
+    def __contains__(self, region: object) -> bool:
+        return True
+
+
+EVERY_REGION: Final[Container[str]] = _EveryRegion()
+
+
+def has_sigv4_query(head: RequestHead) -> bool:
+    """Whether the query carries a Version 4 signature."""
+    return "X-Amz-Algorithm" in head.params or "X-Amz-Signature" in head.params
+
+
+def parse_authorization(
+    head: RequestHead, *, region: str, now_ms: int, other_regions: Container[str] = _NO_REGIONS
+) -> Claim | Anonymous:
+    """Read who the request says it is from. Checks the form, the region and service, then the date.
+
+    ``other_regions`` are accepted besides ``region``. The caller handles Signature Version 2 first.
+
+    Raises: InvalidArgument, InvalidRequest, InvalidToken, AuthorizationHeaderMalformed,
+    AuthorizationQueryParametersError, AccessDenied, RequestExpired, RequestTimeTooSkewed.
+    """
+    header = head.headers.get("authorization", "")
+    if header:
+        if head.params and (has_sigv4_query(head) or has_sigv2_query(head)):
+            raise InvalidArgument("Authorization", printable(header), message=_ONE_MECHANISM)
+        return _parse_header(head, header, region, other_regions, now_ms)
+    if has_sigv4_query(head):
+        return _parse_query(head, region, other_regions, now_ms)
+    if head.headers.get("x-amz-content-sha256", "").startswith("STREAMING-AWS4-HMAC"):
+        raise InvalidRequest(message="Anonymous requests cannot use a signed streaming payload.")
+    return Anonymous()
+
+
+class _Credential(NamedTuple):
+    """What an ``Authorization`` header says besides its signature: the same in most requests of a client's day."""
+
+    access_key: str
+    date: str
+    region: str
+    signed_headers: tuple[str, ...]
+    scope: str
+
+
+def _parse_header(
+    head: RequestHead, header: str, region: str, other_regions: Container[str], now_ms: int
+) -> Claim:
+    beginning, mark, signature = header.rpartition(",Signature=")
+    if not mark:
+        beginning, mark, signature = header.rpartition(", Signature=")
+    credential = None
+    if len(beginning) <= _CACHED_CHARS_MAX and signature and "," not in signature:
+        credential = _known_credential(beginning)
+    if credential is None:
+        credential, signature = _parse_credential(header)
+    if credential.region != region and credential.region not in other_regions:
+        raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
+    _refuse_session_token(head)
+    timestamp = header_timestamp(head)
+    date = credential.date
+    if timestamp[:8] != date:
+        raise AuthorizationHeaderMalformed(
+            message=_malformed(
+                f'Invalid credential date "{date}". This date is not the same as X-Amz-Date: "{timestamp[:8]}".'
+            )
+        )
+    check_skew(timestamp, now_ms)
+    return Claim(
+        access_key=credential.access_key,
+        date=date,
+        region=credential.region,
+        timestamp=timestamp,
+        signed_headers=credential.signed_headers,
+        signature=signature,
+        presigned=False,
+        payload=_header_payload(head),
+        scope=credential.scope,
+    )
+
+
+@lru_cache(maxsize=1024)
+def _known_credential(beginning: str) -> _Credential | None:
+    """A header without its signature that is as it should be in itself; None: find out in full what is wrong."""
+    scheme, _, rest = beginning.partition(" ")
+    parts = dict(piece.strip().partition("=")[::2] for piece in rest.split(","))
+    if scheme != ALGORITHM or not parts.get("Credential") or not parts.get("SignedHeaders"):
+        return None
+    scope = parse_scope(parts["Credential"])
+    if isinstance(scope, str):
+        return None
+    return _credential(scope, _parse_signed_headers(parts["SignedHeaders"]))
+
+
+def _credential(parts: tuple[str, str, str], signed_headers: tuple[str, ...]) -> _Credential:
+    access_key, date, region = parts
+    return _Credential(access_key, date, region, signed_headers, _scope(date, region))
+
+
+def _scope(date: str, region: str) -> str:
+    return f"{date}/{region}/s3/aws4_request"
+
+
+def _parse_credential(header: str) -> tuple[_Credential, str]:
+    """The parts of a header, and its signature."""
+    scheme, _, rest = header.partition(" ")
+    if scheme != ALGORITHM:
+        if scheme == _SIGV4A:
+            raise InvalidRequest(message=_WRONG_MECHANISM)
+        raise InvalidArgument(
+            "Authorization", printable(header), message="Unsupported Authorization Type"
+        )
+    parts: dict[str, str] = {}
+    for piece in rest.split(","):
+        name, _, value = piece.strip().partition("=")
+        if name in parts or name not in _HEADER_PARTS:  # also a second header: repeats are joined
+            raise AuthorizationHeaderMalformed(
+                message="The authorization header is malformed; it has an unknown or a repeated part."
+            )
+        parts[name] = value
+    for needed in _HEADER_PARTS:
+        if not parts.get(needed):
+            raise AuthorizationHeaderMalformed(
+                message=f"The authorization header is malformed; missing {needed}."
+            )
+    scope = parse_scope(parts["Credential"])
+    if isinstance(scope, str):
+        raise AuthorizationHeaderMalformed(message=_malformed(scope))
+    signed_headers = _parse_signed_headers(parts["SignedHeaders"])
+    return _credential(scope, signed_headers), parts["Signature"]
+
+
+def _parse_query(
+    head: RequestHead, region: str, other_regions: Container[str], now_ms: int
+) -> Claim:
+    params = head.params
+    for name in _QUERY_NAMES:
+        if not params.get(name):
+            raise AuthorizationQueryParametersError(
+                message="Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential,"
+                " X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters."
+            )
+    if params["X-Amz-Algorithm"] != ALGORITHM:
+        raise AuthorizationQueryParametersError(
+            message='X-Amz-Algorithm only supports "AWS4-HMAC-SHA256"'
+        )
+    scope = parse_scope(params["X-Amz-Credential"])
+    if isinstance(scope, str):
+        raise AuthorizationQueryParametersError(
+            message=f"Error parsing the X-Amz-Credential parameter; {scope}"
+        )
+    access_key, date, claimed_region = scope
+    if claimed_region != region and claimed_region not in other_regions:
+        raise AuthorizationQueryParametersError(
+            region,
+            message="Error parsing the X-Amz-Credential parameter;"
+            f" {wrong_region(claimed_region, region)}",
+        )
+    _refuse_session_token(head)
+    timestamp = params["X-Amz-Date"]
+    start_s = parse_amz_date(timestamp)
+    if start_s is None:
+        raise AuthorizationQueryParametersError(
+            message="X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""
+        )
+    if timestamp[:8] != date:
+        raise AuthorizationQueryParametersError(
+            message=f'Invalid credential date "{date}". This date is not the same as X-Amz-Date: "{timestamp[:8]}".'
+        )
+    _check_expiry(start_s, params["X-Amz-Expires"], now_ms)
+    signed_headers = _parse_signed_headers(params["X-Amz-SignedHeaders"])
+    return Claim(
+        access_key=access_key,
+        date=date,
+        region=claimed_region,
+        timestamp=timestamp,
+        signed_headers=signed_headers,
+        signature=params["X-Amz-Signature"],
+        presigned=True,
+        payload=_presigned_payload(head, signed_headers),
+        scope=_scope(date, claimed_region),
+    )
+
+
+def parse_scope(credential: str) -> tuple[str, str, str] | str:
+    """Access key, date and region of a credential; a text that says what is wrong with it otherwise."""
+    fields = credential.rsplit("/", 4)
+    if len(fields) != 5 or not fields[0]:
+        return 'the Credential is mal-formed; expecting "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".'
+    access_key, date, region, service, terminator = fields
+    if parse_amz_date(f"{date}T000000Z") is None:
+        return f'incorrect date format "{date}". This date in the credential must be in the format "yyyyMMdd".'
+    if service != "s3":
+        return f'incorrect service "{service}". This endpoint belongs to "s3".'
+    if terminator != "aws4_request":
+        return f'incorrect terminal "{terminator}". This endpoint uses "aws4_request".'
+    return access_key, date, region
+
+
+def _malformed(why: str) -> str:
+    return f"The authorization header is malformed; {why}"
+
+
+def wrong_region(claimed: str, region: str) -> str:
+    """The message for a signature that names another region."""
+    return (
+        f"the region '{claimed}' is wrong; expecting '{region}'."
+        " A server started with --s3-any-region true accepts every region."
+    )
+
+
+def _parse_signed_headers(text: str) -> tuple[str, ...]:
+    """The names in order. Strangers fill the cache, so long lists stay out of it."""
+    if len(text) > _CACHED_CHARS_MAX:
+        return _parse_signed_headers_once.__wrapped__(text)
+    return _parse_signed_headers_once(text)
+
+
+@lru_cache(maxsize=1024)
+def _parse_signed_headers_once(text: str) -> tuple[str, ...]:
+    return tuple(sorted({name.strip().lower() for name in text.split(";")}))
+
+
+def _refuse_session_token(head: RequestHead) -> None:
+    refuse_session_token(
+        head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token")
+    )
+
+
+def refuse_session_token(token: str | None) -> None:
+    """Raises: InvalidToken. An empty token, as from an empty ``AWS_SESSION_TOKEN``, is no token."""
+    if token:
+        raise InvalidToken(printable(token))
+
+
+def header_timestamp(head: RequestHead) -> str:
+    """``x-amz-date``, else ``Date``, in the form that is signed. Raises: AccessDenied."""
+    text = head.headers.get("x-amz-date") or head.headers.get("date", "")
+    if parse_amz_date(text) is not None:
+        return text
+    seconds = parse_request_date(text)
+    if seconds is None or seconds < 0:
+        raise AccessDenied(message="AWS authentication requires a valid Date or x-amz-date header")
+    return format_amz_date(seconds)
+
+
+def check_skew(timestamp: str, now_ms: int) -> None:
+    """Raises: RequestTimeTooSkewed if the result of ``header_timestamp`` is far from now."""
+    sent_s = parse_amz_date(timestamp)
+    assert sent_s is not None, "the timestamp was parsed before"
+    if abs(now_ms - sent_s * 1000) > CLOCK_SKEW_S_MAX * 1000:
+        skew_ms = str(int(CLOCK_SKEW_S_MAX * 1000))
+        raise RequestTimeTooSkewed(timestamp, format_iso(now_ms // 1000), skew_ms)
+
+
+def _check_expiry(start_s: int, expires: str, now_ms: int) -> None:
+    if not _NUMBER.fullmatch(expires):
+        raise AuthorizationQueryParametersError(
+            message="X-Amz-Expires must be a non-negative number of seconds"
+        )
+    expires_s = int(expires)
+    if expires_s > EXPIRES_S_MAX:
+        raise AuthorizationQueryParametersError(
+            message="X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires"
+            " must be less than 604800 seconds"
+        )
+    values = (expires, format_iso(start_s + expires_s), format_iso(now_ms // 1000))
+    if now_ms >= (start_s + expires_s) * 1000:
+        raise RequestExpired(*values)
+    if now_ms < (start_s - CLOCK_SKEW_S_MAX) * 1000:
+        raise RequestExpired(*values, message="Request is not yet valid")
+
+
+def parse_payload(text: str) -> Payload:
+    """Read a value of ``x-amz-content-sha256``. Raises: InvalidArgument."""
+    payload = _KNOWN_PAYLOADS.get(text)
+    if payload is None:
+        if _HEX_64.fullmatch(text):
+            return Payload(mode=PayloadMode.SIGNED, text=text, sha256=bytes.fromhex(text))
+        raise InvalidArgument(
+            "x-amz-content-sha256",
+            printable(text),
+            message="x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
+            " STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
+        )
+    return payload
+
+
+def _header_payload(head: RequestHead) -> Payload:
+    text = head.headers.get("x-amz-content-sha256")
+    if text is None:
+        raise InvalidRequest(
+            message="Missing required header for this request: x-amz-content-sha256."
+            " A server started with --s3-compat minio accepts small requests without it."
+        )
+    return parse_payload(text)
+
+
+def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Payload:
+    """The signed header or parameter, else UNSIGNED-PAYLOAD: an unsigned header proves nothing (s3.md 3.1)."""
+    if "x-amz-content-sha256" in signed_headers:
+        return parse_payload(head.headers.get("x-amz-content-sha256", ""))
+    for name, value in head.query:
+        if name.lower() == "x-amz-content-sha256":
+            return parse_payload(value)
+    return UNSIGNED
+
+
+# --- step two: whether it is true -------------------------------------------------------------------
+def verify(
+    claim: Claim,
+    secret_key: str,
+    head: RequestHead,
+    keys: SigningKeys,
+    *,
+    minio_compat: bool = False,
+) -> Verified:
+    """Prove ``claim`` with the secret of its access key.
+
+    Raises: HeadersNotSigned, SignatureDoesNotMatch, InvalidAccessKeyId (an empty secret proves nothing).
+    """
+    if not secret_key:
+        raise InvalidAccessKeyId(claim.access_key)
+    _check_all_signed(claim, head)
+    signing_key = keys.derive(secret_key, claim.date, claim.region)
+    provided = claim.signature.encode("utf-8", "replace")
+    for canonical in _candidates(claim, head, minio_compat=minio_compat):
+        to_sign = string_to_sign(claim, canonical)
+        if hmac.compare_digest(signing_key.sign(to_sign).encode(), provided):
+            return Verified(
+                access_key=claim.access_key,
+                presigned=claim.presigned,
+                payload=claim.payload,
+                seed_signature=claim.signature,
+                timestamp=claim.timestamp,
+                scope=claim.scope,
+                signing_key=signing_key,
+            )
+    raise _mismatch(claim, head, minio_compat=minio_compat)
+
+
+def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
+    """The canonical requests that the client may have signed, the request as received first."""
+    signed, payload = claim.signed_headers, claim.payload.text
+    yield from canonical_requests(head, signed, payload)
+    for restored in with_removed_headers(head, signed, minio_compat=minio_compat):
+        yield from canonical_requests(restored, signed, payload)
+
+
+def string_to_sign(claim: Claim, canonical: bytes) -> str:
+    """What is signed: a digest of the canonical request, with time and scope (SigV4)."""
+    digest = hashlib.sha256(canonical).hexdigest()
+    return f"{ALGORITHM}\n{claim.timestamp}\n{claim.scope}\n{digest}"
+
+
+def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> SignatureDoesNotMatch:
+    canonical = next(canonical_requests(head, claim.signed_headers, claim.payload.text))
+    to_sign = string_to_sign(claim, canonical)
+    message = SignatureDoesNotMatch.default_message
+    sent = {name for name, _ in head.raw_headers}
+    if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:
+        message += (
+            " The signed header Transfer-Encoding is missing; a proxy may have removed it."
+            " A server started with --s3-compat minio accepts that."
+        )
+    if not claim.presigned and "x-amz-content-sha256" not in sent:
+        message += (
+            " Without x-amz-content-sha256 the signature must cover the SHA-256 of the body."
+            " To send an unsigned body, set that header to UNSIGNED-PAYLOAD."
+        )
+    return SignatureDoesNotMatch(
+        claim.access_key,
+        to_sign,
+        claim.signature,
+        to_sign.encode().hex(" "),
+        canonical.decode("utf-8", "replace"),
+        canonical.hex(" "),
+        message=message,
+    )
+
+
+def _check_all_signed(claim: Claim, head: RequestHead) -> None:
+    """``host`` and every ``x-amz-*`` header must be signed, or a stranger could add them (s3.md 3.1)."""
+    unsigned = head.headers.keys() - claim.signed_headers
+    loose = [name for name in unsigned if name.startswith("x-amz-")]
+    if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):
+        return
+    names = [name for name in head.headers if name in loose and name != "x-amz-content-sha256"]
+    if "host" not in claim.signed_headers:
+        names.insert(0, "host")
+    raise HeadersNotSigned(", ".join(names))

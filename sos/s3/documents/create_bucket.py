@@ -1,0 +1,118 @@
+"""What a CreateBucket asks for besides a name: where, with which tags, and open to whom. Pure.
+
+Source: s3.md 1.1.2, 1.3 (S3 API: CreateBucket).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.catalog.schema.model import BucketSetting
+from sos.s3.access.acl import OF_BUCKET_OWNER, is_public
+from sos.s3.access.bucket_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
+from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes
+from sos.s3.errors import (
+    IllegalLocationConstraintException,
+    InvalidBucketAclWithBlockPublicAccessError,
+    InvalidBucketAclWithObjectOwnership,
+    InvalidLocationConstraint,
+)
+from sos.s3.protocol.xml import local_name, parse_document
+
+if TYPE_CHECKING:
+    from sos.s3.routing.target import S3Settings
+
+_ANY_REGION_HINT: Final = "Nodes started with --s3-any-region true accept every constraint."
+_NEEDS_OWNERSHIP: Final = (
+    f"{InvalidBucketAclWithObjectOwnership.default_message}."
+    " Send x-amz-object-ownership: ObjectWriter."
+)
+
+
+class BucketConfiguration(NamedTuple):
+    """``CreateBucketConfiguration``. ``constraint is None``: there was none."""
+
+    constraint: str | None = None
+    tags: Tags = ()
+
+
+def parse_create_bucket(data: bytes) -> BucketConfiguration:
+    """The body of a CreateBucket. Raises: MalformedXML, NotImplemented, InvalidTag, BadRequest."""
+    if not data:
+        return BucketConfiguration()
+    found = BucketConfiguration()
+    for child in parse_document(data, "CreateBucketConfiguration"):
+        name = local_name(child)
+        if name == "LocationConstraint":
+            found = found._replace(constraint=(child.text or "").strip())
+        elif name == "Tags":
+            found = found._replace(tags=parse_tag_nodes(child, BUCKET_TAGS_MAX))
+    return found
+
+
+def check_location(constraint: str | None, settings: S3Settings) -> None:
+    """Check a CreateBucket's LocationConstraint; ``None`` or empty means that there was none.
+
+    The constraint is not stored: every bucket is in the cluster's region.
+    Raises: InvalidLocationConstraint, IllegalLocationConstraintException.
+    """
+    region = settings.region
+    if settings.any_region or (settings.minio_compat and constraint in (None, "", region)):
+        return
+    if region == "us-east-1":
+        if constraint:
+            raise InvalidLocationConstraint(
+                constraint,
+                message="The specified location-constraint is not valid. Send none for us-east-1."
+                f" {_ANY_REGION_HINT}",
+            )
+        return
+    if constraint == "EU":
+        constraint = "eu-west-1"
+    if constraint != region:
+        raise IllegalLocationConstraintException(
+            message=f"The {constraint or 'unspecified'} location constraint is incompatible for the"
+            f" region specific endpoint this request was sent to. Send {region}. {_ANY_REGION_HINT}"
+        )
+
+
+def first_settings(
+    acl: str, ownership: str, *, is_open: bool
+) -> tuple[tuple[BucketSetting, bytes], ...]:
+    """The rows of a new bucket; none for one that is as AWS makes them since 2023.
+
+    ``acl``, ``ownership``: what CreateBucket asks for, empty for nothing. ``is_open``: the setting ``s3.new_bucket_acl``.
+    Raises: InvalidBucketAclWithObjectOwnership, InvalidBucketAclWithBlockPublicAccessError.
+    """
+    default = Ownership.WRITER if is_open else Ownership.ENFORCED
+    owners = Ownership(ownership) if ownership else default
+    has_acl = acl not in OF_BUCKET_OWNER
+    if has_acl and ownership and owners is Ownership.ENFORCED:
+        raise InvalidBucketAclWithObjectOwnership(message=_NEEDS_OWNERSHIP)
+    if is_public(acl) and not is_open:
+        raise InvalidBucketAclWithBlockPublicAccessError(
+            message=f"{InvalidBucketAclWithBlockPublicAccessError.default_message}. Create the"
+            " bucket with x-amz-object-ownership: ObjectWriter and no ACL, then call"
+            f" DeletePublicAccessBlock and PutBucketAcl. {OPEN_NEW_BUCKETS_HINT}"
+        )
+    if has_acl and owners is Ownership.ENFORCED:
+        raise InvalidBucketAclWithObjectOwnership(
+            message=f"{_NEEDS_OWNERSHIP} {OPEN_NEW_BUCKETS_HINT}"
+        )
+    settings = []
+    if owners is not Ownership.ENFORCED:
+        settings.append((BucketSetting.OWNERSHIP, owners.value.encode()))
+    if is_open:
+        settings.append((BucketSetting.PUBLIC_ACCESS_BLOCK, REMOVED))
+    if has_acl:
+        settings.append((BucketSetting.ACL, acl.encode()))
+    return tuple(settings)
+
+
+def has_first_settings(acl: str, ownership: str, rows: tuple[bytes | None, bytes | None]) -> bool:
+    """Whether a bucket that is there is what a CreateBucket asks for; ``rows``: its ACL and its ownership as stored."""
+    stored_acl, stored_ownership = rows
+    there = (stored_acl or b"").decode()
+    return (not ownership or Ownership(ownership) is ownership_of(stored_ownership)) and (
+        not acl or acl == there or {acl, there} <= OF_BUCKET_OWNER
+    )

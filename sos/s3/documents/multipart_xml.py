@@ -1,0 +1,193 @@
+"""Documents of multipart uploads. Pure.
+
+Source: s3.md 6.6, 6.7, 7 (S3 API: CompleteMultipartUpload, ListParts, ListMultipartUploads and their kin).
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from typing import TYPE_CHECKING, Final
+
+from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX
+from sos.catalog.schema.commands import ListedPart
+from sos.catalog.schema.model import Checksum
+from sos.s3.documents.listing_xml import encoded, encoder, page_head
+from sos.s3.errors import InvalidRequest
+from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, checksum_text, parse_checksum_element
+from sos.s3.protocol.dates import format_iso
+from sos.s3.protocol.xml import (
+    XmlNode,
+    child_texts,
+    document,
+    element,
+    malformed,
+    parse_document,
+    render_owner,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from sos.catalog.schema.model import AccountId, PartRecord, Stored, UploadId, UploadRecord
+    from sos.catalog.schema.results import UploadPage
+    from sos.s3.routing.operations import ListMultipartUploads, ListParts
+
+_ELEMENT_PREFIX: Final = "Checksum"
+
+
+# --- requests ---------------------------------------------------------------------------------------
+def parse_complete(data: bytes) -> tuple[ListedPart, ...]:
+    """The parts of a CompleteMultipartUpload. Raises: MalformedXML, InvalidRequest."""
+    top = parse_document(data, "CompleteMultipartUpload")
+    if len(top) > PARTS_MAX:
+        raise malformed(top, f"has more than {PARTS_MAX} <Part> elements")
+    return tuple(map(_parse_part, top))
+
+
+def _parse_part(node: XmlNode) -> ListedPart:
+    found = child_texts(node)
+    checksum: Checksum | None = None
+    for name, text in found.items():
+        # Some SDKs write an empty element for each algorithm that the upload does not use.
+        if name.startswith(_ELEMENT_PREFIX) and name != "ChecksumType" and text:
+            if checksum is not None:
+                raise InvalidRequest(
+                    message="Expecting a single checksum for each part in the list of parts."
+                )
+            checksum = parse_checksum_element(name, text)
+    etag = found["ETag"].strip('"')
+    return ListedPart(number=int(found["PartNumber"]), etag=etag, checksum=checksum)
+
+
+# --- answers ----------------------------------------------------------------------------------------
+def render_initiate(bucket: str, key: str, upload: UploadId) -> bytes:
+    """InitiateMultipartUploadResult."""
+    return document(
+        "InitiateMultipartUploadResult",
+        element("Bucket", bucket),
+        element("Key", key),
+        element("UploadId", upload.hex()),
+    )
+
+
+def render_copy_part(stored: Stored) -> bytes:
+    """CopyPartResult."""
+    return document(
+        "CopyPartResult",
+        element("LastModified", format_iso(stored.modified_ms // 1000)),
+        element("ETag", f'"{stored.etag}"'),
+        _checksum_element(stored.checksum),
+    )
+
+
+def render_complete(bucket: str, key: str, location: str, stored: Stored) -> bytes:
+    """CompleteMultipartUploadResult."""
+    parts = int(stored.etag.rpartition("-")[2]) if stored.composite else 0
+    return document(
+        "CompleteMultipartUploadResult",
+        element("Location", location),
+        element("Bucket", bucket),
+        element("Key", key),
+        element("ETag", f'"{stored.etag}"'),
+        element(
+            f"{_ELEMENT_PREFIX}{stored.checksum.algorithm.name}",
+            checksum_text(stored.checksum, parts),
+        ),
+        element("ChecksumType", COMPOSITE if stored.composite else FULL_OBJECT),
+    )
+
+
+def render_list_parts(
+    operation: ListParts,
+    upload: UploadRecord,
+    parts: Sequence[PartRecord],
+    *,
+    owner_id: str,
+    others: Mapping[AccountId, str],
+) -> bytes:
+    """ListPartsResult. ``parts``: one more than asked for, if there are more. ``others``: as ``render_list_uploads``."""
+    shown = parts[: operation.max_parts]
+    truncated = len(parts) > len(shown) and bool(shown)
+    last = shown[-1].number if shown else 0
+    elements = [
+        element("Bucket", operation.bucket),
+        element("Key", operation.key),
+        element("UploadId", operation.upload.hex()),
+        _people(upload, owner_id, others),
+        element("PartNumberMarker", str(operation.after)),
+        element("NextPartNumberMarker", str(last)),  # always, other than elsewhere (seen)
+        element("MaxParts", str(operation.max_parts)),
+        f"<IsTruncated>{'true' if truncated else 'false'}</IsTruncated>",
+        *_algorithm_elements(upload),
+        *map(_part_element, shown),
+    ]
+    return document("ListPartsResult", *elements)
+
+
+def _part_element(part: PartRecord) -> str:
+    checksum = "" if part.sent is None else _checksum_element(part.sent)
+    return (
+        f"<Part><PartNumber>{part.number}</PartNumber>"
+        f"<LastModified>{format_iso(part.modified_ms // 1000)}</LastModified>"
+        f"<ETag>&quot;{part.md5.hex()}&quot;</ETag><Size>{part.size_bytes}</Size>{checksum}</Part>"
+    )
+
+
+def render_list_uploads(
+    operation: ListMultipartUploads,
+    page: UploadPage,
+    *,
+    owner_id: str,
+    others: Mapping[AccountId, str],
+) -> bytes:
+    """ListMultipartUploadsResult. ``others``: canonical ids of those who began an upload and do not own the bucket."""
+    encode = encoder(operation.list)
+    marker = operation.upload_marker
+    elements = [
+        element("Bucket", operation.bucket),
+        encoded("KeyMarker", operation.key_marker, encode),
+        element("UploadIdMarker", "" if marker is None else marker.hex()),
+    ]
+    if page.last_key:  # also on the last page, other than elsewhere (seen)
+        elements.append(encoded("NextKeyMarker", page.last_key, encode))
+        if page.last_upload is not None:
+            elements.append(element("NextUploadIdMarker", page.last_upload.hex()))
+    elements.append(encoded("Prefix", operation.list.prefix, encode))
+    elements += page_head("MaxUploads", operation.list, encode, truncated=page.truncated)
+    elements += [
+        f"<Upload><Key>{encode(upload.key)}</Key><UploadId>{upload.upload.hex()}</UploadId>"
+        f"{_people(upload, owner_id, others)}"
+        f"<Initiated>{format_iso(upload.initiated_ms // 1000)}</Initiated>"
+        f"{''.join(_algorithm_elements(upload))}</Upload>"
+        for upload in page.uploads
+    ]
+    elements += [
+        f"<CommonPrefixes><Prefix>{encode(prefix)}</Prefix></CommonPrefixes>"
+        for prefix in page.common_prefixes
+    ]
+    return document("ListMultipartUploadsResult", *elements)
+
+
+def _people(upload: UploadRecord, owner_id: str, others: Mapping[AccountId, str]) -> str:
+    """Who began an upload, and who will own the object; with what it is stored as."""
+    initiator_id = others.get(upload.initiator, owner_id)
+    owner = render_owner(initiator_id if upload.acl else owner_id)
+    storage_class = element("StorageClass", upload.headers.storage_class)
+    return f"<Initiator><ID>{initiator_id}</ID></Initiator>{owner}{storage_class}"
+
+
+def _algorithm_elements(upload: UploadRecord) -> list[str]:
+    if upload.algorithm is None:
+        return []
+    return [
+        element("ChecksumAlgorithm", upload.algorithm.name),
+        element("ChecksumType", COMPOSITE if upload.composite else FULL_OBJECT),
+    ]
+
+
+def _checksum_element(checksum: Checksum) -> str:
+    text = b64encode(checksum.digest).decode()
+    return element(f"{_ELEMENT_PREFIX}{checksum.algorithm.name}", text)
+
+
+assert LIST_KEYS_MAX <= PARTS_MAX  # a page of parts is a part of them

@@ -1,0 +1,149 @@
+"""Object lock as clients write and read it: the bucket's configuration, retention, legal hold, headers. Pure.
+
+Source: s3.md 1.3, 11 (S3 API: PutObjectLockConfiguration, PutObjectRetention, PutObjectLegalHold). What binds whom stands in
+``sos.catalog.schema.object_lock``.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import LockMode, ObjectLock
+from sos.catalog.schema.object_lock import DefaultRetention
+from sos.s3.errors import InvalidArgument
+from sos.s3.protocol.dates import format_iso_ms, parse_iso_ms
+from sos.s3.protocol.xml import (
+    child_named,
+    child_texts,
+    document,
+    element,
+    malformed,
+    parse_document,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+MODE_HEADER: Final = "x-amz-object-lock-mode"
+UNTIL_HEADER: Final = "x-amz-object-lock-retain-until-date"
+HOLD_HEADER: Final = "x-amz-object-lock-legal-hold"
+LOCK_HEADERS: Final = frozenset({MODE_HEADER, UNTIL_HEADER, HOLD_HEADER})
+BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"
+ENABLED_HEADER: Final = "x-amz-bucket-object-lock-enabled"  # of CreateBucket
+_HOLDS: Final = {"ON": True, "OFF": False}
+_DAYS_MAX: Final = 36_500
+_YEARS_MAX: Final = 100
+
+
+# --- headers ------------------------------------------------------------------------------------------
+def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLock | None:
+    """What a new version is to be locked by; None: nothing was said. Raises: InvalidArgument."""
+    mode, until = headers.get(MODE_HEADER), headers.get(UNTIL_HEADER)
+    hold = headers.get(HOLD_HEADER)
+    if mode is None and until is None and hold is None:
+        return None
+    if hold is not None and hold not in _HOLDS:
+        raise InvalidArgument(
+            HOLD_HEADER, hold, message="Legal Hold must be either of 'ON' or 'OFF'"
+        )
+    lock = ObjectLock(legal_hold=None if hold is None else _HOLDS[hold])
+    if mode is None and until is None:
+        return lock
+    if mode is None or until is None:
+        missing = MODE_HEADER if mode is None else UNTIL_HEADER
+        raise InvalidArgument(
+            missing, "", message=f"{UNTIL_HEADER} and {MODE_HEADER} must both be supplied"
+        )
+    if mode not in LockMode.__members__:
+        raise InvalidArgument(MODE_HEADER, mode, message="Unknown wormMode directive.")
+    until_ms = parse_iso_ms(until)
+    if until_ms is None or until_ms < 0:
+        message = "The retain until date must be provided in ISO 8601 format"
+        raise InvalidArgument(UNTIL_HEADER, until, message=message)
+    return lock._replace(mode=LockMode[mode], until_ms=until_ms)
+
+
+def parse_bypass(headers: Mapping[str, str]) -> bool:
+    """Whether a retention of GOVERNANCE is to be lifted."""
+    return headers.get(BYPASS_HEADER, "").strip().lower() == "true"
+
+
+def lock_headers(lock: ObjectLock) -> list[tuple[str, str]]:
+    """Of an answer about the version."""
+    headers = []
+    if lock.mode is not None:
+        headers = [(MODE_HEADER, lock.mode.name), (UNTIL_HEADER, format_iso_ms(lock.until_ms))]
+    if lock.legal_hold is not None:
+        headers.append((HOLD_HEADER, "ON" if lock.legal_hold else "OFF"))
+    return headers
+
+
+# --- documents ----------------------------------------------------------------------------------------
+def parse_lock_configuration(data: bytes) -> DefaultRetention | None:
+    """The default retention of an ``ObjectLockConfiguration``; None: there is none. Raises: MalformedXML, InvalidArgument."""
+    rule = child_named(parse_document(data, "ObjectLockConfiguration"), "Rule")
+    if rule is None:
+        return None
+    (retention,) = rule
+    fields = child_texts(retention)
+    if ("Days" in fields) == ("Years" in fields):
+        raise malformed(retention, "needs either <Days> or <Years>")
+    days = _period(fields, "Days", _DAYS_MAX)
+    return DefaultRetention(LockMode[fields["Mode"]], days, _period(fields, "Years", _YEARS_MAX))
+
+
+def _period(fields: Mapping[str, str], name: str, most: int) -> int:
+    """Raises: InvalidArgument."""
+    text = fields.get(name)
+    if text is None:
+        return 0
+    if text.startswith("-") or not text.strip("0"):
+        raise InvalidArgument(
+            name, text, message="Default retention period must be a positive integer value."
+        )
+    if len(text) > 9 or int(text) > most:
+        raise InvalidArgument(
+            name,
+            text,
+            message=f"Default retention period too large: at most {most} {name.lower()}.",
+        )
+    return int(text)
+
+
+def render_lock_configuration(retention: DefaultRetention | None) -> bytes:
+    """``ObjectLockConfiguration``."""
+    rule = ""
+    if retention is not None:
+        name, period = ("Days", retention.days) if retention.days else ("Years", retention.years)
+        content = element("Mode", retention.mode.name) + element(name, str(period))
+        rule = f"<Rule><DefaultRetention>{content}</DefaultRetention></Rule>"
+    return document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"), rule)
+
+
+def parse_retention(data: bytes) -> tuple[LockMode | None, int]:
+    """Mode and end in ms of a ``Retention``; an empty one lifts it. Raises: MalformedXML."""
+    top = parse_document(data, "Retention")
+    fields = child_texts(top)
+    if not fields:
+        return None, 0
+    until_ms = parse_iso_ms(fields.get("RetainUntilDate", ""))
+    if "Mode" not in fields or until_ms is None:
+        raise malformed(top, "needs both <Mode> and <RetainUntilDate>, or neither")
+    return LockMode[fields["Mode"]], until_ms
+
+
+def render_retention(lock: ObjectLock) -> bytes:
+    """``Retention``."""
+    assert lock.mode is not None, "without a retention it is a 404"
+    until = element("RetainUntilDate", format_iso_ms(lock.until_ms))
+    return document("Retention", element("Mode", lock.mode.name), until)
+
+
+def parse_legal_hold(data: bytes) -> bool:
+    """The status of a ``LegalHold``. Raises: MalformedXML."""
+    return _HOLDS[child_texts(parse_document(data, "LegalHold"))["Status"]]
+
+
+def render_legal_hold(lock: ObjectLock) -> bytes:
+    """``LegalHold``."""
+    return document("LegalHold", element("Status", "ON" if lock.legal_hold else "OFF"))

@@ -1,0 +1,243 @@
+"""What the layers below refuse or cannot do, told in S3's errors. Pure.
+
+Source: s3.md section 9. Both tables say nothing of the inside.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, assert_never
+
+from sos.base.errors import (
+    ClockOff,
+    MembersChanged,
+    NodeFull,
+    NodeUnavailable,
+    NoMajority,
+    NotYet,
+    QueueFull,
+    ReplicasUnreachable,
+    Shortage,
+    StorageFull,
+    Unavailable,
+)
+from sos.base.features import StorageClassNotYet
+from sos.base.limits import MULTIPART_BYTES_MAX
+from sos.catalog.schema.results import Rejection
+from sos.s3.errors import (
+    AccessDenied,
+    BadDigest,
+    BucketAlreadyExists,
+    BucketAlreadyOwnedByYou,
+    BucketNotEmpty,
+    ConditionalRequestConflict,
+    EntityTooLarge,
+    FeatureNotImplemented,
+    InternalError,
+    InvalidAccessKeyId,
+    InvalidArgument,
+    InvalidBucketState,
+    InvalidRequest,
+    InvalidStorageClass,
+    MethodNotAllowed,
+    NoSuchBucket,
+    NoSuchKey,
+    NoSuchUpload,
+    NoSuchVersion,
+    PreconditionFailed,
+    S3Error,
+    ServiceUnavailable,
+    SlowDown,
+)
+
+_NOT_APPLIED: Final = "Nothing was changed by this attempt."
+_RETRY_NOT_APPLIED: Final = (
+    "This attempt had no effect, but an earlier attempt of the request may have been applied."
+)
+
+
+def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
+    """The answer to a request that was certainly not applied: the cause, and what to do next.
+
+    ``is_retry``: the client has sent this request before, and may not know what became of it.
+    """
+    effect = _RETRY_NOT_APPLIED if is_retry else _NOT_APPLIED
+    if isinstance(error, StorageClassNotYet):  # the answer of releases without storage classes
+        return InvalidStorageClass(
+            error.storage_class,
+            message=f"Not every node of the cluster stores this storage class: {error}.",
+        )
+    if isinstance(error, NotYet):
+        return FeatureNotImplemented(
+            message=f"Not every node of the cluster knows this operation: {error}. {effect}"
+        )
+    cause, advice = _cause_and_advice(error)
+    return SlowDown(message=f"{cause}. {effect} {advice}.")
+
+
+def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
+    """Errors whose text can hold node addresses or file names get a fixed sentence."""
+    match error:
+        case NoMajority():
+            return "No majority of the cluster's nodes answers", "Please try again"
+        case MembersChanged():
+            return "The members of the cluster changed during this upload", "Please try again"
+        case NodeFull():
+            return (
+                "The disk of this node is full, so it cannot follow the cluster",
+                "Please use another node",
+            )
+        case ClockOff():
+            return (
+                "The clock of this node differs from that of the others, and this bucket has"
+                " lifecycle rules or locks",
+                "Please use another node, or set the clock",
+            )
+        case StorageFull():
+            return (
+                "The disk of this node, or the disks of too many others, are nearly full",
+                "Use another node; if all say so, delete objects or add space",
+            )
+        case Shortage():
+            return "This node is short of memory or file descriptors", "Please try again"
+        case ReplicasUnreachable():
+            return "No node with an intact replica of the object answers", "Please try again"
+        case QueueFull():
+            return f"SOS is overloaded: {error}", "Please reduce your request rate"
+        case NodeUnavailable():
+            return f"This node cannot serve the request: {error}", "Please try another node"
+        case _:
+            return "The request cannot be served now; the node's log says why", "Please try again"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Subject:
+    """What a rejected command was about; fills the fields of its error."""
+
+    bucket: str = ""
+    key: str = ""
+    source_bucket: str = ""
+    source_key: str = ""
+    source_condition: str = ""  # header name, where one alone can have failed
+    version_id: str = ""
+    access_key: str = ""
+    upload: str = ""
+
+
+def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
+    """The answer for a command that the catalog refused; exhaustive (house style 6)."""
+    match rejection:
+        case Rejection.NO_SUCH_BUCKET:
+            return NoSuchBucket(subject.bucket)
+        case Rejection.BUCKET_ALREADY_OWNED_BY_YOU:
+            return BucketAlreadyOwnedByYou(subject.bucket)
+        case Rejection.BUCKET_ALREADY_EXISTS:
+            return BucketAlreadyExists(subject.bucket)
+        case Rejection.BUCKET_NOT_EMPTY:
+            return BucketNotEmpty(subject.bucket)
+        case Rejection.NO_SUCH_KEY:
+            return NoSuchKey(subject.key)
+        case Rejection.NO_SUCH_VERSION:
+            return NoSuchVersion(subject.key, subject.version_id)
+        case Rejection.PRECONDITION_FAILED_IF_MATCH:
+            return PreconditionFailed("If-Match")
+        case Rejection.PRECONDITION_FAILED_IF_NONE_MATCH:
+            return PreconditionFailed("If-None-Match")
+        case Rejection.NO_SUCH_SOURCE_BUCKET:
+            return NoSuchBucket(subject.source_bucket)
+        case Rejection.NO_SUCH_SOURCE_KEY:
+            return NoSuchKey(subject.source_key)
+        case Rejection.SOURCE_PRECONDITION_FAILED:
+            return PreconditionFailed(*filter(None, (subject.source_condition,)))
+        case Rejection.INVALID_ACCESS_KEY:
+            return InvalidAccessKeyId(subject.access_key)
+        case Rejection.SELF_COPY_WITHOUT_CHANGE:
+            return InvalidRequest(
+                message="This copy request is illegal because it is trying to copy an object to itself without"
+                " changing the object's metadata, storage class, website redirect location or encryption attributes."
+            )
+        case Rejection.SOURCE_TOO_LARGE:
+            return InvalidRequest(
+                message="The specified copy source is larger than the maximum allowable size for a copy source: 5368709120"
+            )
+        case Rejection.SOURCE_IS_MARKER:
+            return InvalidRequest(
+                message="The source of a copy request may not specifically refer to a delete marker by version id."
+            )
+        case Rejection.NO_SUCH_SOURCE_VERSION:
+            return NoSuchVersion(subject.source_key, subject.version_id)
+        case Rejection.BUCKET_NEVER_VERSIONED:
+            return InvalidArgument(
+                "versionId", subject.version_id, message="Invalid version id specified"
+            )
+        case Rejection.VERSION_IS_MARKER:
+            return MethodNotAllowed("", "DeleteMarker", headers=(("Allow", "DELETE"),))
+        case Rejection.OBJECT_OF_OTHERS:
+            return AccessDenied()
+        case Rejection.OBJECT_LOCKED:
+            return AccessDenied(message="Access Denied because object protected by object lock.")
+        case Rejection.BUCKET_WITHOUT_LOCK:
+            return InvalidRequest(message="Bucket is missing Object Lock Configuration")
+        case Rejection.BUCKET_STATE:
+            return InvalidBucketState(
+                message="An Object Lock configuration needs versioning: it cannot be suspended on this bucket,"
+                " or has to be enabled first."
+            )
+        case Rejection.RETENTION_IN_THE_PAST:
+            return InvalidArgument(
+                "x-amz-object-lock-retain-until-date",
+                "",
+                message="The retain until date must be in the future!",
+            )
+        case Rejection.NOTHING_TO_BYPASS:
+            return InvalidArgument(
+                "x-amz-bypass-governance-retention",
+                "",
+                message="x-amz-bypass-governance-retention is only applicable to Object Lock enabled buckets."
+                " Leave the header out, or start SOS with --s3-compat minio.",
+            )
+        case Rejection.NO_SUCH_UPLOAD:
+            return NoSuchUpload(subject.upload)
+        case Rejection.KEY_CHANGED_DURING_UPLOAD:
+            return ConditionalRequestConflict()
+        case Rejection.PART_CHECKSUM_TYPE | Rejection.PART_CHECKSUM_MISSING:
+            return InvalidRequest(message="Checksum Type mismatch occurred.")
+        case Rejection.COMPLETE_TYPE_MISMATCH:
+            return InvalidRequest(
+                message="The upload was created using another checksum type than x-amz-checksum-type says."
+            )
+        case Rejection.COMPLETE_SIZE_MISMATCH:
+            return InvalidRequest(
+                message="The provided 'x-amz-mp-object-size' header does not match what was computed."
+            )
+        case Rejection.COMPLETE_CHECKSUM_MISMATCH:
+            return BadDigest(
+                message="The checksum you specified did not match the calculated checksum."
+            )
+        case Rejection.OBJECT_TOO_LARGE:
+            return EntityTooLarge("", str(MULTIPART_BYTES_MAX))
+        case Rejection.SOURCE_CHANGED:
+            return _try_again("The source of the copy was replaced again and again")
+        case Rejection.ACCESS_CHANGED:
+            return _try_again("Other requests kept changing the access settings of this resource")
+        case Rejection.HOLDERS_TOO_FEW:
+            return _try_again("The members of the cluster kept changing during this upload")
+        case Rejection.BLOB_BELOW_FLOOR:
+            return _try_again("The upload took so long that its data was garbage collected")
+        case Rejection.DELETE_NEEDS_TIME | Rejection.SOURCE_IN_PARTS:
+            # The service repeats the command in the form that these two ask for.
+            return _try_again("The bucket or the source changed during the request")
+        case (
+            Rejection.BLOB_ALREADY_NAMED
+            | Rejection.TOO_OLD_TO_REMEMBER  # perhaps applied long ago, and forgotten
+            | Rejection.ACCESS_KEY_EXISTS  # no S3 operation makes keys, or accounts
+            | Rejection.ACCOUNT_EXISTS
+            | Rejection.NO_SUCH_ACCOUNT
+            | Rejection.UNKNOWN_COMMAND
+        ):
+            return InternalError()
+    assert_never(rejection)
+
+
+def _try_again(cause: str) -> S3Error:
+    return ServiceUnavailable(message=f"{cause}. This attempt had no effect. Please try again.")

@@ -1,0 +1,287 @@
+"""Configuration documents of buckets: one table of their forms, three operations for all (s3.md 1.3).
+
+Stored are their canonical bytes, made here from the client's document.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.object_lock import pack_retention, unpack_retention
+from sos.catalog.schema.results import Done, Rejection
+from sos.s3.access.authorize import current_admission
+from sos.s3.access.bucket_settings import (
+    REMOVED,
+    Ownership,
+    parse_block,
+    parse_ownership,
+    public_access_blocked,
+    render_block,
+    render_ownership,
+)
+from sos.s3.access.policy import parse_bucket_policy
+from sos.s3.access.policy_text import normalize_policy
+from sos.s3.documents.cors import (
+    CorsRule,
+    allow_all_rule,
+    pack_cors,
+    parse_cors,
+    preflight_headers,
+    render_cors,
+    response_headers,
+    unpack_cors,
+)
+from sos.s3.documents.lifecycle import (
+    MINIMUM,
+    MINIMUM_HEADER,
+    check_lifecycle_headers,
+    parse_lifecycle,
+    render_lifecycle,
+)
+from sos.s3.documents.object_lock import parse_lock_configuration, render_lock_configuration
+from sos.s3.documents.tagging import (
+    BUCKET_TAGS_MAX,
+    pack_tags,
+    parse_tagging,
+    render_tagging,
+    unpack_tags,
+)
+from sos.s3.errors import (
+    AccessForbidden,
+    InvalidBucketAclWithObjectOwnership,
+    MalformedPolicy,
+    NoSuchBucketPolicy,
+    NoSuchCORSConfiguration,
+    NoSuchLifecycleConfiguration,
+    NoSuchPublicAccessBlockConfiguration,
+    NoSuchTagSet,
+    ObjectLockConfigurationNotFoundError,
+    OwnershipControlsNotFoundError,
+    S3Error,
+)
+from sos.s3.exchange import Response
+from sos.s3.handlers.common import rejected
+from sos.s3.protocol.body import read_document
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from sos.s3.access.authorize import Check
+    from sos.s3.access.permissions import Asker, BucketRules
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import OwnerCheck
+    from sos.s3.http.head import RequestHead
+    from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
+    from sos.s3.routing.target import S3Settings, Target
+    from sos.service.buckets import BucketService
+
+_CORS_REFUSED: Final = (
+    "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"
+    " Access-Control-Request-Method and Access-Control-Request-Headers. Add one with PutBucketCors."
+)
+_MINIO_CORS_HINT: Final = (
+    " Nodes started with --s3-compat minio allow every origin on buckets without CORS rules."
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Form:
+    """One kind of document: from the client's bytes to the stored ones, and back to what a client reads.
+
+    ``first``: what is in force in a bucket without a row; None: nothing. ``removed``: what is stored by a delete.
+    ``check``: what a bucket's other settings must allow of it, given the stored bytes.
+    """
+
+    to_stored: Callable[[bytes, str, bool], bytes]  # (document, bucket name, minio_compat)
+    to_document: Callable[[bytes], bytes]
+    missing: type[S3Error]
+    put_status: int
+    minio_put_status: int | None = None  # in MinIO mode, if it differs
+    # of a PUT; may refuse
+    check_headers: Callable[[Mapping[str, str]], None] = lambda headers: None
+    headers: tuple[tuple[str, str], ...] = ()  # of the answers to GET and PUT
+    first: bytes | None = None
+    removed: bytes | None = None
+    check: Callable[[bytes, str], Check] | None = None
+    content_type: str = "application/xml"
+
+
+def _may_be_public(policy: bytes, bucket: str) -> Check:
+    """A policy that opens a bucket to everybody needs one that is not blocked (S3 API: PutPublicAccessBlock)."""
+    is_public = parse_bucket_policy(policy, bucket).is_public
+
+    def check(_: Asker, rules: BucketRules) -> None:
+        if is_public and rules.block.block_policy:
+            raise NotAllowed(public_access_blocked("policy", "BlockPublicPolicy"))
+
+    return check
+
+
+def _needs_no_acl(stored: bytes, _: str) -> Check:
+    """Where the bucket's owner is to own everything, the bucket's ACL may grant nothing to others."""
+
+    def check(_: Asker, rules: BucketRules) -> None:
+        if stored == Ownership.ENFORCED.value.encode() and rules.acl:
+            message = (
+                f"{InvalidBucketAclWithObjectOwnership.default_message}."
+                " Make the bucket's ACL private with PutBucketAcl first."
+            )
+            raise NotAllowed(InvalidBucketAclWithObjectOwnership(message=message))
+
+    return check
+
+
+_FORMS: Final = {
+    BucketSetting.TAGGING: _Form(
+        to_stored=lambda data, *_: pack_tags(parse_tagging(data, BUCKET_TAGS_MAX)),
+        to_document=lambda stored: render_tagging(unpack_tags(stored)),
+        missing=NoSuchTagSet,
+        put_status=204,
+        minio_put_status=200,  # MinIO's JavaScript SDK accepts no other status
+    ),
+    BucketSetting.CORS: _Form(
+        to_stored=lambda data, *_: pack_cors(parse_cors(data)),
+        to_document=lambda stored: render_cors(unpack_cors(stored)),
+        missing=NoSuchCORSConfiguration,
+        put_status=200,
+    ),
+    BucketSetting.LIFECYCLE: _Form(
+        to_stored=lambda data, _, minio: pack_rules(parse_lifecycle(data, minio_compat=minio)),
+        to_document=lambda stored: render_lifecycle(unpack_rules(stored)),
+        missing=NoSuchLifecycleConfiguration,
+        put_status=200,
+        check_headers=check_lifecycle_headers,
+        headers=((MINIMUM_HEADER, MINIMUM),),
+    ),
+    BucketSetting.POLICY: _Form(
+        to_stored=lambda data, bucket, minio: normalize_policy(data, bucket, minio_compat=minio),
+        to_document=lambda stored: stored,
+        missing=NoSuchBucketPolicy,
+        put_status=204,
+        check=_may_be_public,
+        content_type="application/json",
+    ),
+    BucketSetting.OWNERSHIP: _Form(
+        to_stored=lambda data, *_: parse_ownership(data),
+        to_document=render_ownership,
+        missing=OwnershipControlsNotFoundError,
+        put_status=200,
+        first=Ownership.ENFORCED.value.encode(),
+        removed=REMOVED,
+        check=_needs_no_acl,
+    ),
+    BucketSetting.PUBLIC_ACCESS_BLOCK: _Form(
+        to_stored=lambda data, *_: parse_block(data),
+        to_document=render_block,
+        missing=NoSuchPublicAccessBlockConfiguration,
+        put_status=200,
+        first=b"1111",
+        removed=REMOVED,
+    ),
+    BucketSetting.OBJECT_LOCK: _Form(
+        to_stored=lambda data, *_: pack_retention(parse_lock_configuration(data)),
+        to_document=lambda stored: render_lock_configuration(unpack_retention(stored)),
+        missing=ObjectLockConfigurationNotFoundError,
+        put_status=200,
+    ),
+}
+
+
+class SettingHandlers:
+    """Put, get and delete of configuration documents; and what the CORS one makes of requests."""
+
+    def __init__(self, buckets: BucketService, owners: OwnerCheck, settings: S3Settings) -> None:
+        self._buckets = buckets
+        self._owners = owners
+        self._settings = settings
+
+    async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
+        """The document as it is in force. Raises: the 404 of its kind."""
+        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        found = await self._buckets.find_setting(
+            exchange.access_key, operation.bucket, operation.setting
+        )
+        if isinstance(found, Rejection):
+            raise rejected(found, exchange, operation.bucket)
+        form = _FORMS[operation.setting]
+        stored = form.first if found is None else found
+        if stored is None or stored == form.removed:
+            raise form.missing(operation.bucket)
+        return Response(
+            headers=[("Content-Type", form.content_type), *form.headers],
+            body=form.to_document(stored),
+        )
+
+    async def put(self, exchange: Exchange, operation: PutBucketSetting) -> Response:
+        """In force for every request that begins after the answer, on every node."""
+        form = _FORMS[operation.setting]
+        form.check_headers(exchange.head.headers)
+        await self._owners.admit(exchange, operation)
+        bucket = operation.bucket
+        data = await read_document(exchange, operation.body)
+        document = form.to_stored(data, bucket, self._settings.minio_compat)
+        if operation.setting is BucketSetting.POLICY:
+            await self._check_principals(exchange, bucket, document)
+        if form.check is not None:
+            current_admission().require(form.check(document, bucket))
+        await self._change(exchange, bucket, operation.setting, document)
+        status = form.minio_put_status if self._settings.minio_compat else None
+        return Response(status=status or form.put_status, headers=[*form.headers])
+
+    async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
+        """204, also for what is not configured."""
+        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        removed = _FORMS[operation.setting].removed
+        await self._change(exchange, operation.bucket, operation.setting, removed)
+        return Response(status=204)
+
+    async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
+        """Accounts are never removed, so one that is there stays. Raises: MalformedPolicy."""
+        names = parse_bucket_policy(policy, bucket).principals
+        known = await self._buckets.find_accounts(exchange.access_key, names)
+        if isinstance(known, Rejection):
+            raise rejected(known, exchange, bucket)
+        if names - known:
+            raise MalformedPolicy(message="Invalid principal in policy")
+
+    async def _change(
+        self, exchange: Exchange, bucket: str, setting: BucketSetting, document: bytes | None
+    ) -> None:
+        result: Any = await self._buckets.put_setting(
+            exchange.access_key, bucket, setting, document
+        )
+        if isinstance(result, Rejection):
+            raise rejected(result, exchange, bucket)
+        assert isinstance(result, Done), f"the catalog answered {type(result).__name__}"
+
+    # --- cross-origin requests ------------------------------------------------------------------
+    async def preflight(self, head: RequestHead, target: Target) -> Response:
+        """OPTIONS (UG: cors). Raises: AccessForbidden, if no rule matches; Unavailable."""
+        method = head.headers.get("access-control-request-method", "")
+        headers = preflight_headers(
+            await self._cors_rules(head, target),
+            origin=head.headers["origin"],
+            method=method,
+            requested=head.headers.get("access-control-request-headers", ""),
+        )
+        if headers is None:
+            # Preflights are anonymous: the text must not depend on the bucket or its rules.
+            hint = "" if self._settings.minio_compat else _MINIO_CORS_HINT
+            raise AccessForbidden(method, target.resource.value, message=_CORS_REFUSED + hint)
+        return Response(headers=headers)
+
+    async def cors_headers(self, head: RequestHead, target: Target) -> list[tuple[str, str]]:
+        """What the answer to a request with an ``Origin`` carries. Raises: Unavailable."""
+        rules = await self._cors_rules(head, target)
+        return response_headers(rules, origin=head.headers["origin"], method=head.method)
+
+    async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
+        """The bucket's own rules. Without any, MinIO mode allows the request's origin."""
+        stored = await self._buckets.find_setting_of(target.bucket, BucketSetting.CORS)
+        if stored is not None:
+            return unpack_cors(stored)
+        return (allow_all_rule(head.headers["origin"]),) if self._settings.minio_compat else ()

@@ -1,0 +1,80 @@
+"""GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import ObjectLock, Stored
+from sos.catalog.schema.results import Rejection
+from sos.s3.access.authorize import current_admission
+from sos.s3.access.policy_context import context_of_lock
+from sos.s3.documents.object_lock import (
+    parse_legal_hold,
+    parse_retention,
+    render_legal_hold,
+    render_retention,
+)
+from sos.s3.errors import NoSuchObjectLockConfiguration
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.versions import Versions
+from sos.s3.protocol.body import read_document
+from sos.service.requests import LockRequest
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.routing.operations import GetObjectLock, PutObjectLock
+    from sos.service.objects import ObjectService
+
+_LEGAL_HOLD: Final = "legal-hold"
+
+
+class LockHandlers:
+    """What protects one version of an object."""
+
+    def __init__(
+        self, objects: ObjectService, owners: OwnerCheck, cluster: Cluster, clock: Clock
+    ) -> None:
+        self._objects = objects
+        self._clock = clock
+        self._owners = owners
+        self._versions = Versions(objects, cluster)
+
+    async def get(self, exchange: Exchange, operation: GetObjectLock) -> Response:
+        """The retention or the legal hold. Raises: NoSuchObjectLockConfiguration, InvalidRequest."""
+        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        found = await self._versions.find(exchange, operation)
+        if not found.has_lock:
+            raise self._versions.error(Rejection.BUCKET_WITHOUT_LOCK, exchange, operation)
+        lock = found.record.lock
+        if operation.selector == _LEGAL_HOLD:
+            if lock is None or lock.legal_hold is None:
+                raise NoSuchObjectLockConfiguration(operation.key)
+            return xml_response(render_legal_hold(lock))
+        if lock is None or lock.mode is None:
+            raise NoSuchObjectLockConfiguration(operation.key)
+        return xml_response(render_retention(lock))
+
+    async def put(self, exchange: Exchange, operation: PutObjectLock) -> Response:
+        """Set it; judged by the clock reading of the command."""
+        await self._owners.admit(exchange, operation)
+        document = await read_document(exchange, operation.body)
+        target = self._versions.target(exchange, operation)
+        if operation.selector == _LEGAL_HOLD:
+            lock = ObjectLock(legal_hold=parse_legal_hold(document))
+        else:
+            lock = ObjectLock(*parse_retention(document))
+        current_admission().bring_document(context_of_lock(lock, self._clock.wall_ms()))
+        request = LockRequest(
+            target=target,
+            mode=lock.mode,
+            until_ms=lock.until_ms,
+            legal_hold=lock.legal_hold,
+            bypasses=operation.bypasses,
+        )
+        result = await self._objects.put_lock(request)
+        if isinstance(result, Rejection):
+            raise self._versions.error(result, exchange, operation)
+        assert isinstance(result, Stored), f"the catalog answered {type(result).__name__}"
+        return Response()

@@ -1,0 +1,455 @@
+"""One client connection: asyncio's byte stream in, requests in order to a handler, answers out.
+
+Promises: one request at a time in the order sent; a body is read only as fast as it is consumed; every
+wait on the client has a deadline; an answer reaches a client that is still sending (RFC 9112, 9.6:
+half-close, read a little, close); a kept connection always stands at the start of the next request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import re
+import socket
+from termios import TIOCOUTQ
+from typing import TYPE_CHECKING, Final, Protocol, cast
+
+from sos.base.limits import HEADERS_S_MAX, KIB
+from sos.s3.http.delivery import DeliveryPeriod
+from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, is_no_head, parse_head
+from sos.s3.http.request_body import BodyCut, BodyIdle, ClientGone, RequestBody
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+# A load balancer must close an idle connection first, or it may send a request into a closing one.
+# Some keep theirs for 600 s.
+KEEP_ALIVE_S_MAX: Final = 620.0
+LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
+_RESTING_S: Final = 2.0  # a connection that is in use asks again sooner
+WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
+_PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
+_TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
+_TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads on behind a pause until it has this, or a look more
+_BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # RFC 9112, 2.2: ignored before a request
+_TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
+
+
+class RequestHandler(Protocol):
+    """What a connection hands its requests to. Neither method raises."""
+
+    async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None: ...
+
+    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+        """Write the answer to something that is no request; the connection closes afterwards."""
+        ...
+
+
+class Connection(asyncio.Protocol):
+    """An HTTP/1.1 server connection. ``on_close`` is called once, when it is gone."""
+
+    __slots__ = (
+        "_body",
+        "_can_half_close",
+        "_delivery",
+        "_draining",
+        "_eof",
+        "_head_started",
+        "_is_body_wanted",
+        "_lingering",
+        "_lost",
+        "_must_close",
+        "_on_close",
+        "_paused_reading",
+        "_pending",
+        "_scanned",
+        "_task",
+        "_transport",
+        "_waiter",
+        "_writable",
+        "address",
+        "deadline",
+        "handler",
+        "loop",
+        "scheme",
+        "tls_version",
+        "written_bytes",
+    )
+
+    def __init__(
+        self,
+        handler: RequestHandler,
+        loop: asyncio.AbstractEventLoop,
+        on_close: Callable[[Connection], None],
+    ) -> None:
+        self.handler = handler
+        self.loop = loop
+        self.deadline: float | None = None  # read by the server's sweep
+        self.address = ""  # the peer's IP address; IPv4 also on a dual-stack socket
+        self.scheme = "http"
+        self.tls_version = ""  # as in "1.3"; empty without TLS
+        self.written_bytes = 0
+        self._on_close = on_close
+        self._transport: asyncio.Transport | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._pending = bytearray()  # bytes of the next head, and what was pipelined behind it
+        self._scanned = 0  # of _pending, known to hold no end of a head
+        self._head_started = False
+        self._body: RequestBody | None = None
+        self._is_body_wanted = False  # somebody has begun to read it
+        self._waiter: asyncio.Future[None] | None = None  # waits for a head
+        self._writable: asyncio.Future[None] | None = None  # set while the client reads too slowly
+        self._delivery: DeliveryPeriod | None = None  # set while the deadline is for sending
+        self._can_half_close = False
+        self._paused_reading = False
+        self._eof = False
+        self._lost = False
+        self._lingering = False
+        self._must_close = False
+        self._draining = False
+
+    # --- the transport calls ------------------------------------------------------------------
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport = cast("asyncio.Transport", transport)  # uvloop's does not say so by its class
+        self._transport = transport
+        if peer := transport.get_extra_info("peername"):
+            self.address = str(peer[0]).removeprefix("::ffff:")
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.scheme, self.tls_version = "https", str(tls.version()).removeprefix("TLSv")
+        self._can_half_close = transport.can_write_eof()
+        if hasattr(transport, "set_read_buffer_limits"):
+            transport.set_read_buffer_limits(high=_TLS_AHEAD_BYTES, low=_TLS_AHEAD_BYTES // 2)
+        self.limit_queue(WRITE_QUEUE_BYTES_MAX)
+        self.deadline = self.loop.time() + KEEP_ALIVE_S_MAX
+        self._task = self.loop.create_task(self._run())
+
+    def data_received(self, data: bytes) -> None:
+        if self._lingering:
+            return
+        body = self._body
+        if body is not None and not body.complete:
+            data = body.feed(data)
+            if body.is_full:
+                self._pause_reading()
+            if not data:
+                return
+        self._pending += data
+        if self._waiter is not None:
+            if not self._head_started:
+                self._head_started = True
+                self.deadline = self.loop.time() + HEADERS_S_MAX
+            if (
+                self._head_end() >= 0
+                or len(self._pending) > HEAD_BYTES_MAX
+                or is_no_head(self._pending)
+            ):
+                self._wake()
+                # With TLS all that is read costs thrice, and the request may yet be refused.
+                if len(self._pending) >= _TLS_RECORD_BYTES and not self._can_half_close:
+                    self._pause_reading()
+        # Also right behind a head: the loop reads up to 8 MiB of one socket before the request has its turn.
+        if len(self._pending) > _PENDING_BYTES_MAX:
+            self._pause_reading()
+
+    def eof_received(self) -> bool:
+        self._eof = True
+        if self._body is not None:
+            self._body.fail(BodyCut("the client ended the stream"))
+        self._wake()
+        # Stay half open while an answer is due; a TLS transport closes both ways whatever is returned.
+        return self._can_half_close and not self._lingering
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._lost = True
+        if self._body is not None:
+            self._body.fail(ClientGone())
+        self._wake()
+        self.resume_writing()
+        self._on_close(self)
+        if self._task is not None:
+            self._task.add_done_callback(self._let_go)
+
+    def _let_go(self, _: object) -> None:
+        """Body and transport refer back to this one: their megabyte must not wait for the collector of cycles."""
+        self._transport = self._body = None
+
+    def pause_writing(self) -> None:
+        if self._writable is None:
+            self._writable = self.loop.create_future()
+
+    def resume_writing(self) -> None:
+        if self._writable is not None:
+            if not self._writable.done():
+                self._writable.set_result(None)
+            self._writable = None
+
+    # --- what the handler uses ----------------------------------------------------------------
+    @property
+    def is_lost(self) -> bool:
+        return self._lost
+
+    def note_admitted(self) -> None:
+        """A request was signed or allowed: of interest to a server that makes strangers give way."""
+
+    def close_after_answer(self) -> None:
+        """The answer that is about to be written is the last one on this connection."""
+        self._must_close = True
+
+    def answer_closes(self) -> bool:
+        """Whether the answer must say ``Connection: close``; asked once, right before its head."""
+        body = self._body
+        if body is not None and body.ends_connection:
+            self._must_close = True
+        if self._draining or (self._eof and not self._pending):
+            self._must_close = True
+        return self._must_close
+
+    def write(self, data: bytes | memoryview) -> None:
+        """Queue bytes for the client; silently dropped once it is gone."""
+        self.written_bytes += len(data)
+        if self._transport is not None and not self._lost:
+            self._transport.write(data)
+
+    async def drain(self) -> None:
+        """Wait until the client has taken enough of what was written. Raises: ClientGone."""
+        if self._writable is not None:
+            assert self._transport is not None
+            self._watch_delivery(self._transport, self.loop.time())
+            try:
+                await self._writable
+            finally:
+                self.deadline = self._delivery = None
+        if self._lost:
+            raise ClientGone
+
+    def _watch_delivery(self, transport: asyncio.Transport, now: float) -> None:
+        self._delivery = DeliveryPeriod(transport)
+        self.deadline = now + self._delivery.length_s
+
+    async def drain_within(self, seconds: float) -> bool:
+        """As ``drain``, but for ``seconds`` at most; whether the client has taken enough. Raises: ClientGone."""
+        if self._writable is not None:
+            await asyncio.wait((self._writable,), timeout=seconds)
+        if self._lost:
+            raise ClientGone
+        return self._writable is None
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether ``drain`` would return at once."""
+        return self._writable is None
+
+    def limit_queue(self, bytes_max: int) -> None:
+        """How much may wait for the client before ``drain`` does; half of it must be gone before it goes on."""
+        if self._transport is not None and not self._lost:
+            self._transport.set_write_buffer_limits(high=bytes_max, low=bytes_max // 2)
+
+    def limit_unsent(self, bytes_max: int) -> None:
+        """How much the kernel takes before it can send it; 0: as much as it likes, which may be megabytes."""
+        raw = None if self._transport is None else self._transport.get_extra_info("socket")
+        if raw is not None and not self._lost:
+            raw.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
+
+    def abort(self) -> None:
+        """Reset the connection: the only honest end of an answer that cannot be completed."""
+        self._must_close = True
+        if self._transport is not None:
+            self._transport.abort()
+
+    def body_consumed(self) -> None:
+        """Called by the body when it may have room for more."""
+        self._is_body_wanted = True
+        if self._paused_reading and self._body is not None and self._body.has_room:
+            self._resume_reading()
+
+    # --- what the server uses -----------------------------------------------------------------
+    def wants_body(self) -> bool:
+        """Whether what comes next is a body that its request is reading, and does not hold back."""
+        is_held_back = self._body is not None and self._body.is_held_back
+        return self._is_body_wanted and self.is_reading_body and not is_held_back
+
+    def on_deadline(self, now: float) -> None:
+        """The deadline passed: the client is too slow at whatever it is doing."""
+        transport = self._transport
+        if transport is not None and (self._writable is not None or transport.is_closing()):
+            if self._delivery is not None and self._delivery.made_progress(transport):
+                self._watch_delivery(transport, now)
+            else:
+                self.abort()
+            return
+        self.deadline = None
+        if self._body is not None and not self._body.complete and not self._lingering:
+            self._body.fail(BodyIdle())
+        elif self._waiter is not None and self._head_started:
+            self.handler.refuse(BodyIdle(), self)
+            self._close()
+        else:
+            self._close()
+
+    def start_draining(self) -> None:
+        """No further request: an idle connection closes now, a busy one after its answer."""
+        self._draining = True
+        if self._waiter is not None and not self._head_started:
+            self._close()
+
+    def is_resting(self, now: float) -> bool:
+        """Whether it has been waiting for a request for a while, and has nothing to send."""
+        transport, deadline = self._transport, self.deadline
+        if transport is None or transport.is_closing() or deadline is None:
+            return False
+        if self._waiter is None or self._head_started:
+            return False
+        if now - (deadline - KEEP_ALIVE_S_MAX) < _RESTING_S or transport.get_write_buffer_size():
+            return False
+        # TLS does not tell of the buffer below it, which holds bytes only while the kernel's does (tcp(7): SIOCOUTQ).
+        raw = transport.get_extra_info("socket")
+        return raw is not None and not any(fcntl.ioctl(raw.fileno(), TIOCOUTQ, bytes(4)))
+
+    @property
+    def is_reading_head(self) -> bool:
+        """Whether a head began to arrive and has not ended."""
+        return self._waiter is not None and self._head_started
+
+    @property
+    def is_reading_body(self) -> bool:
+        """Whether a request is under way whose body has not arrived whole."""
+        return self._body is not None and not self._body.complete
+
+    @property
+    def task(self) -> asyncio.Task[None] | None:
+        return self._task
+
+    # --- the requests, one after the other ------------------------------------------------------
+    async def _run(self) -> None:
+        try:
+            while not (self._must_close or self._lost):
+                head = await self._next_head()
+                if head is None:
+                    break
+                body = RequestBody(head, self, self.loop.time())
+                self._body, self._is_body_wanted = body, False
+                if not head.keep_alive:
+                    self._must_close = True
+                if body.complete:
+                    pass
+                elif self._pending:
+                    self._feed_pending(body)
+                elif self._eof:
+                    body.fail(BodyCut("the client ended the stream"))
+                await self.handler.handle(head, body, self)
+                await self._finish_body(body)
+                if not self._must_close:  # else its end must know whether more of the body comes
+                    self._body = None
+                    del body  # what nobody read of it would stay until the next request
+                    # Pipelined: a refusal waits for nothing, and others need their turn.
+                    if self._pending:
+                        await asyncio.sleep(0)
+        except WireError as error:
+            self._must_close = True
+            self.handler.refuse(error, self)
+        finally:
+            self._end()
+
+    def _feed_pending(self, body: RequestBody) -> None:
+        received = bytes(self._pending)
+        self._pending.clear()
+        rest = body.feed(received)
+        self._pending += rest
+        if self._eof:
+            body.fail(BodyCut("the client ended the stream"))
+
+    async def _next_head(self) -> WireHead | None:
+        """The next request's head; None when there will be none. Raises: WireError."""
+        self._head_started = bool(self._pending)
+        end = self._head_end() if self._head_started else -1
+        may_end = not self._eof and len(self._pending) <= HEAD_BYTES_MAX
+        if end < 0 and may_end and not is_no_head(self._pending):
+            wait_s = HEADERS_S_MAX if self._head_started else KEEP_ALIVE_S_MAX
+            self.deadline = self.loop.time() + wait_s
+            if self._paused_reading:
+                self._resume_reading()
+            self._waiter = self.loop.create_future()
+            try:
+                await self._waiter
+            finally:
+                self._waiter = None
+                self.deadline = None
+            end = self._head_end()
+        if self._lost or self._must_close:
+            return None
+        if end < 0:
+            if len(self._pending) > HEAD_BYTES_MAX:
+                raise WireError("the request head is too large", too_large=True)
+            if self._pending.strip(b"\r\n"):
+                raise WireError("the request head is incomplete")
+            return None
+        if end > HEAD_BYTES_MAX:
+            raise WireError("the request head is too large", too_large=True)
+        head = bytes(self._pending[:end])
+        del self._pending[: end + 4]
+        self._scanned = 0
+        return parse_head(head)
+
+    def _head_end(self) -> int:
+        """Where the next head's final CRLF CRLF stands, or -1."""
+        pending = self._pending
+        if not self._scanned and (blank := _BLANK_LINES.match(pending)):
+            del pending[: blank.end()]
+        end = pending.find(b"\r\n\r\n", self._scanned)
+        if end < 0:
+            self._scanned = max(len(pending) - 3, 0)
+        return end
+
+    async def _finish_body(self, body: RequestBody) -> None:
+        """Leave the connection at the next request, or decide to close it."""
+        if body.complete or self._must_close or self._lost:
+            return
+        try:
+            async with asyncio.timeout(LINGER_S_MAX):
+                reached = await body.discard()
+        except TimeoutError:
+            reached = False
+        if not reached:
+            self._must_close = True
+
+    def _end(self) -> None:
+        """Close, or linger first when the client may still be sending (RFC 9112, 9.6)."""
+        transport = self._transport
+        if transport is None or self._lost:
+            return
+        busy = (self._body is not None and not self._body.complete) or bool(self._pending)
+        if busy and not self._eof and self._can_half_close and not transport.is_closing():
+            self._lingering = True
+            self._pending.clear()
+            self._resume_reading()
+            transport.write_eof()
+            self.deadline = self.loop.time() + LINGER_S_MAX
+        else:
+            self._close_when_sent(transport)
+
+    def _close(self) -> None:
+        self._must_close = True
+        self._wake()
+        if self._transport is not None and (self._lingering or self._waiter is None):
+            self._close_when_sent(self._transport)
+
+    def _close_when_sent(self, transport: asyncio.Transport) -> None:
+        """A transport waits for ever with what its client does not read."""
+        if not transport.is_closing():  # a second time, one with TLS forgets what it has to send
+            transport.close()
+        self._watch_delivery(transport, self.loop.time())
+
+    def _wake(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def _pause_reading(self) -> None:
+        if not self._paused_reading and self._transport is not None:
+            self._paused_reading = True
+            self._transport.pause_reading()
+
+    def _resume_reading(self) -> None:
+        transport = self._transport
+        if self._paused_reading and transport is not None and not transport.is_closing():
+            self._paused_reading = False
+            transport.resume_reading()

@@ -1,0 +1,198 @@
+"""Joins the request stream, the aws-chunked decoder and the digests: bytes out, verified when they end.
+
+Nothing that depends on a body may be committed before its iteration ended without an exception.
+Large blocks are hashed in a thread, because MD5 of 1 MiB would hold the loop for 2 ms; one block is hashed
+while the next one is received. Memory: at most two blocks and what the connection queues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final
+
+from sos.base.limits import BLOCK_BYTES, KIB
+from sos.s3.errors import (
+    EntityTooLarge,
+    IncompleteBody,
+    MaxMessageLengthExceeded,
+    RequestTimeout,
+    SlowDown,
+)
+from sos.s3.http.request_body import BodyCut, BodyIdle
+from sos.s3.protocol.checksums import BodyDigests
+from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
+from sos.service.requests import UploadDigests
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator
+
+    from sos.s3.exchange import Exchange, RawBody
+    from sos.s3.http.upload_admission import Intake
+    from sos.s3.routing.operations import BodyPlan
+
+_INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # a hop to a thread costs as much as hashing this
+# Blocks end at multiples of these: then nothing waits for the next one.
+_UNITS: Final = (512 * KIB, 128 * KIB)
+_SMALL_DOCUMENT_BYTES: Final = 64 * KIB  # taken also while memory is short
+Buffer = bytes | memoryview
+
+
+async def read_piece(raw: RawBody) -> bytes:
+    """The next piece of a raw body, its failures told in S3's words.
+
+    Raises: IncompleteBody, RequestTimeout.
+    """
+    try:
+        return await raw.read()
+    except BodyCut as error:
+        raise IncompleteBody from error
+    except BodyIdle as error:
+        raise RequestTimeout(close=True) from error
+
+
+async def gather(raw: RawBody, bytes_max: int) -> None:
+    """Wait for more of a raw body, as ``read_piece`` does. Raises: RequestTimeout."""
+    try:
+        await raw.gather(bytes_max)
+    except BodyIdle as error:
+        raise RequestTimeout(close=True) from error
+
+
+class Upload:
+    """The bytes of one upload; iterate once. ``expected_bytes``: what the client announced, if it did."""
+
+    def __init__(
+        self,
+        exchange: Exchange,
+        plan: BodyPlan,
+        intake: Intake,
+    ) -> None:
+        self.expected_bytes = plan.size_bytes
+        self._bytes_max = plan.bytes_max
+        self._raw = exchange.raw_body
+        self._running = BodyDigests(plan.digests)
+        self._intake = intake
+        self._decoder: AwsChunkedDecoder | None = None
+        self._digests: UploadDigests | None = None
+        if plan.is_chunked:
+            assert plan.size_bytes is not None, "aws-chunked needs its decoded length"
+            self._decoder = AwsChunkedDecoder(
+                decoded_bytes=plan.size_bytes,
+                trailer_name=plan.digests.trailer,
+                signing=ChunkSigning.continue_from(exchange.verified),
+                allows_small_chunks=plan.payload.allows_small_chunks,
+            )
+
+    def digests(self) -> UploadDigests:
+        """What was computed; only after the iteration ended."""
+        assert self._digests is not None, "the body was not read to its end"
+        return self._digests
+
+    async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
+        """Blocks of BLOCK_BYTES; less of a small body, of a slow client, and while there are many uploads.
+
+        Raises: IncompleteBody, RequestTimeout, ClientGone, EntityTooLarge, BadDigest,
+        XAmzContentSHA256Mismatch and the errors of the chunk decoder.
+        """
+        running, intake = self._running, self._intake
+        hashing: asyncio.Future[None] | None = None
+        total = 0
+        try:
+            async with aclosing(self._blocks()) as blocks:
+                async for block in blocks:
+                    total += len(block)
+                    if total > self._bytes_max:
+                        raise EntityTooLarge(str(total), str(self._bytes_max))
+                    if hashing is not None:
+                        await hashing
+                        hashing = None
+                    if len(block) <= _INLINE_HASH_BYTES_MAX:
+                        running.update(block)
+                    else:
+                        loop = asyncio.get_running_loop()
+                        hashing = loop.run_in_executor(intake.executor, running.update, block)
+                    yield block
+                    if hashing is not None and intake.turns.locked():
+                        await hashing  # others wait, and the block is to go with its turn
+                        hashing = None
+                    del block
+        finally:
+            if hashing is not None:
+                await hashing
+        self._verify()
+
+    async def read_whole(self) -> bytes:
+        """The bytes of a body that is known to be small: no generators, no threads. Raises: as iteration."""
+        pieces: list[bytes | memoryview] = []
+        while piece := await read_piece(self._raw):
+            if self._decoder is None:
+                pieces.append(piece)
+            else:
+                pieces += self._decoder.feed(piece)
+        data = b"".join(pieces)
+        self._running.update(data)
+        self._verify()
+        return data
+
+    def _verify(self) -> None:
+        trailer = self._decoder.finish() if self._decoder is not None else None
+        verified = self._running.finish(trailer)
+        self._digests = UploadDigests(verified.md5, verified.checksum, verified.also)
+
+    async def _blocks(self) -> AsyncGenerator[Buffer, None]:
+        """The decoded bytes, gathered so that a block costs one hop to a thread and one write."""
+        raw, intake = self._raw, self._intake
+        rest: Buffer = b""
+        is_ended = False
+        with intake.upload():
+            while not is_ended:
+                await gather(raw, intake.queue_bytes)
+                async with intake.turns:
+                    pieces, is_ended = await self._take(BLOCK_BYTES - len(rest))
+                    if rest:
+                        pieces.insert(0, rest)
+                    block, rest = _cut(b"".join(pieces), is_ended=is_ended)
+                    del pieces
+                    if block:
+                        yield block
+                    del block
+
+    async def _take(self, bytes_min: int) -> tuple[list[Buffer], bool]:
+        """What is there, decoded, until it is enough; whether that is the end."""
+        pieces: list[Buffer] = []
+        size = 0
+        while size < bytes_min and self._raw.is_ready:
+            piece = await read_piece(self._raw)
+            if not piece:
+                return pieces, True
+            views = [piece] if self._decoder is None else self._decoder.feed(piece)
+            pieces += views
+            size += sum(map(len, views))
+        return pieces, False
+
+
+def _cut(data: bytes, *, is_ended: bool) -> tuple[Buffer, bytes]:
+    """``data`` up to where a piece on disk may end, and a copy of the rest; all of what a slow client sent."""
+    unit = next((unit for unit in _UNITS if len(data) >= unit), 1)
+    rest = 0 if is_ended else len(data) % unit
+    if not rest:
+        return data, b""
+    return memoryview(data)[:-rest], data[-rest:]
+
+
+async def read_document(exchange: Exchange, plan: BodyPlan) -> bytes:
+    """A whole request document, verified. Raises: MaxMessageLengthExceeded, SlowDown, and what ``Upload`` raises."""
+    running = BodyDigests(plan.digests)
+    pieces: list[bytes] = []
+    size = 0
+    while piece := await read_piece(exchange.raw_body):
+        size += len(piece)
+        if size > plan.bytes_max:
+            raise MaxMessageLengthExceeded
+        if size > _SMALL_DOCUMENT_BYTES and exchange.is_memory_short():
+            raise SlowDown(message="No memory is left for a document of this size.")
+        running.update(piece)
+        pieces.append(piece)
+    running.finish()
+    return b"".join(pieces)

@@ -1,0 +1,68 @@
+"""Parses ``x-amz-copy-source`` in the encodings that clients send. Pure.
+
+The API reference asks for ``bucket/key``, percent-encoded, with an optional ``?versionId=``.
+Some clients do not encode the value. Others encode all of it as a form value, which turns a space
+into ``+`` and hides ``?versionId=``. Such a value has several readings, and the catalog decides
+among them (``Admission.source_access``).
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from sos.base.limits import KEY_BYTES_MAX
+from sos.s3.errors import InvalidArgument, InvalidURI, KeyTooLongError
+from sos.s3.http.head import percent_decode
+from sos.s3.routing.operations import CopySource
+
+_VERSION_MARK: Final = "?versionId="
+_LITERAL_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
+
+
+def parse_copy_source(text: str) -> CopySource:
+    """Return the literal reading, with the other readings as its ``alternatives``.
+
+    Raises: InvalidArgument, KeyTooLongError.
+    """
+    path, version_id = _split_version(text)
+    readings = []
+    for name in _decodings(path, text):
+        bucket, _, key = name.removeprefix("/").partition("/")
+        if not bucket or not key:
+            raise _invalid(text)
+        readings.append(CopySource(bucket, key, version_id))
+    if path == text:  # no plain ?versionId=, so the key may end with an encoded one
+        split = [CopySource(each.bucket, *_split_version(each.key)) for each in readings]
+        readings += [each for each in split if each.key and each not in readings]
+    possible = [each for each in readings if len(each.key.encode()) <= KEY_BYTES_MAX]
+    if not possible:
+        raise KeyTooLongError(str(len(readings[0].key.encode())), str(KEY_BYTES_MAX))
+    return possible[0]._replace(alternatives=tuple(possible[1:]))
+
+
+def _split_version(text: str) -> tuple[str, str | None]:
+    """Split off the version id. An empty one means the current version, as in a GET."""
+    path, found, version_id = text.rpartition(_VERSION_MARK)
+    return (path, version_id or None) if found else (text, None)
+
+
+def _decodings(path: str, text: str) -> list[str]:
+    """Return what ``path`` may stand for, the literal meaning first.
+
+    A valid escape is always decoded. Otherwise a correct request for the missing key ``a b``
+    would copy the key ``a%20b``.
+    """
+    if _LITERAL_PERCENT.search(path):
+        return [path]  # the client does not encode at all
+    spellings = [path, path.replace("+", " ")] if "+" in path else [path]
+    try:
+        return [percent_decode(each) for each in spellings]
+    except InvalidURI as error:
+        raise _invalid(text) from error
+
+
+def _invalid(text: str) -> InvalidArgument:
+    return InvalidArgument(
+        "x-amz-copy-source", text, message="Invalid copy source object key, bucket or version"
+    )

@@ -1,0 +1,426 @@
+"""Documents: requests by lxml, answers by joining strings. Pure.
+
+Source: s3.md 1.0, 2.5, 9 (S3 API, response elements). Answers are built by hand because AWS writes characters as
+``&#x1;`` that XML 1.0 forbids and lxml refuses, and because lists are on a hot path.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, TypeAlias
+
+from lxml import etree
+
+from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
+from sos.base.text_input import decode_text
+from sos.catalog.schema.commands import DeleteEntry
+from sos.catalog.schema.model import Checksum, Versioning, VersionNumber
+from sos.catalog.schema.results import Deleted, Rejection
+from sos.s3.documents.listing import BucketPage
+from sos.s3.error_map import Subject, s3_error_for
+from sos.s3.errors import (
+    FeatureNotImplemented,
+    KeyTooLongError,
+    MalformedXML,
+    S3Error,
+)
+from sos.s3.http.head import printable
+from sos.s3.protocol.checksums import FULL_OBJECT
+from sos.s3.protocol.dates import format_iso
+from sos.s3.protocol.xml_schema import SCHEMAS, Element
+from sos.s3.routing.operations import ListBuckets
+
+XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
+DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
+NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
+_TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: twice what clients send
+_TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
+_ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")
+_BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_PROLOG: Final = re.compile(rb"(\s*+)(<\?xml\s[^>]*+>)")
+_DECLARED_ENCODING: Final = re.compile(rb"encoding\s*+=\s*+[\"']([^\"']*+)")
+_SINGLE_BYTE_ENCODINGS: Final = re.compile(
+    rb"(?:us-)?ascii|(?:iso-8859-|latin-?|windows-)[0-9]{1,4}"
+)
+_UNICODE_ENCODINGS: Final = re.compile(rb"utf-?(?:8|16|32)(?:le|be)?")
+_EXCERPT_CHARS_MAX: Final = 120  # of a name or value from the document, in an error message
+# Of one field of an error: an ordinary canonical request fits in hexadecimal.
+_QUOTED_CHARS_MAX: Final = 12_000
+
+# Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
+_SPECIAL: Final = re.compile('[&<>"\r\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]')
+_NAMED: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"}
+# For loops that call ``escape`` only where it changes something.
+find_special: Final = _SPECIAL.search
+
+
+def escape(text: str) -> str:
+    """``text`` as XML character data (s3.md 2.5)."""
+    return _SPECIAL.sub(_escape_one, text) if find_special(text) else text
+
+
+def _escape_one(found: re.Match[str]) -> str:
+    character = found[0]
+    return _NAMED.get(character) or f"&#x{ord(character):x};"
+
+
+def element(name: str, text: str) -> str:
+    """One element with character data."""
+    return f"<{name}>{escape(text)}</{name}>"
+
+
+def document(root: str, *content: str) -> bytes:
+    """A whole answer with S3's namespace."""
+    body = "".join(content)
+    return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode()
+
+
+# --- requests ---------------------------------------------------------------------------------------
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeleteRequest:
+    """The document of a DeleteObjects; ``quiet`` answers only errors."""
+
+    quiet: bool
+    entries: tuple[DeleteEntry, ...]
+
+
+def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> XmlNode:
+    """Parse a request document and check it against the schema of ``root``.
+
+    The returned tree has canonical element names and values. Namespaces are ignored. DTDs and
+    entities are refused.
+
+    Raises: MalformedXML, NotImplemented.
+    """
+    data = _to_utf8(data)
+    if b"<!DOCTYPE" in data:  # checked before parsing, so that no entity is ever expanded
+        raise _malformed_document("a DOCTYPE is not allowed")
+    if not _is_small(data, tags_max):
+        raise _malformed_document(f"the document has more than {tags_max} tags or attributes")
+    parser = etree.XMLParser(
+        encoding="utf-8",  # overrides the XML declaration
+        resolve_entities=False,
+        no_network=True,
+        load_dtd=False,
+        huge_tree=False,
+        remove_comments=True,
+        remove_pis=True,
+    )
+    try:
+        top = etree.fromstring(data, parser)
+    except (etree.XMLSyntaxError, ValueError) as error:
+        cause = str(error).partition(" (<string>")[0]
+        raise _malformed_document(cause[: 2 * _EXCERPT_CHARS_MAX]) from error
+    schema = SCHEMAS[root]
+    if local_name(top) not in (root, *schema.aliases):
+        raise malformed(top, f"is not the root element of this request; expected <{root}>")
+    _check_group(top, schema)
+    return top
+
+
+def _to_utf8(data: bytes) -> bytes:
+    """The document in UTF-8, so that its markup can be counted before it is parsed.
+
+    The bytes decide which Unicode encoding a document has, because editors and shells convert a
+    file without updating its declaration. Whitespace before the declaration moves behind it, which
+    keeps the line numbers.
+
+    Raises: MalformedXML.
+    """
+    is_unicode = data.startswith(_BYTE_ORDER_MARKS) or b"\0" in data[:4]
+    if is_unicode:
+        try:
+            data = decode_text(data).encode()
+        except ValueError as error:
+            raise _malformed_document(str(error)) from error
+    prolog = _PROLOG.match(data)
+    if prolog is None:
+        return data
+    blanks, declaration = prolog.groups()
+    if blanks:
+        data = declaration + blanks + data[prolog.end() :]
+    declared = _DECLARED_ENCODING.search(declaration)
+    if is_unicode or declared is None or _UNICODE_ENCODINGS.fullmatch(declared[1].lower()):
+        return data
+    if not _SINGLE_BYTE_ENCODINGS.fullmatch(declared[1].lower()):
+        raise _malformed_document("the declared encoding is not supported; use UTF-8")
+    try:
+        return data.decode(declared[1].decode()).encode()
+    except (LookupError, UnicodeDecodeError) as error:
+        raise _malformed_document("the text is not in its declared encoding; use UTF-8") from error
+
+
+def _is_small(data: bytes, tags_max: int) -> bool:
+    """Whether its tree has at most so many elements, and as many attributes: each takes thirty times its bytes."""
+    if data.count(b"<") > tags_max:
+        return False
+    return next(islice(_ATTRIBUTE.finditer(data), tags_max, None), None) is None
+
+
+def _check_group(node: XmlNode, schema: Element) -> None:
+    """Check an element that holds other elements, and make their names and values canonical.
+
+    This loop runs for each of up to 10,000 parts, so leaves are checked inline.
+
+    Raises: MalformedXML, NotImplemented.
+    """
+    children = schema.children
+    assert children is not None, "the schema describes a leaf"
+    if node.keys():
+        _check_attributes(node)
+    if (text := node.text) and not text.isspace():
+        raise _stray_text(node, text, schema)
+    seen = set()
+    for child in node:
+        name = child.tag.rpartition("}")[2]
+        if name not in children:
+            name = child.tag = _resolve_alias(child, schema)
+        rule = children[name]
+        if name in seen and not rule.is_repeatable:
+            raise malformed(child, "is repeated; it may occur only once here")
+        seen.add(name)
+        if rule.children is not None:
+            _check_group(child, rule)
+        elif rule.missing_feature or rule.is_minio_extension:
+            raise _unsupported(child, rule)
+        else:
+            if len(child):
+                raise malformed(child[0], f"is not allowed here; <{name}> holds only text")
+            if child.keys():
+                _check_attributes(child)
+            if rule.read is not None:
+                text = child.text or ""
+                value = rule.read(text.strip())
+                if value is None:
+                    raise malformed(child, f"is {_excerpt(text)!r}; expected {rule.expected}")
+                if value != text:
+                    child.text = value
+        if (text := child.tail) and not text.isspace():
+            raise _stray_text(node, text, schema)
+    if not seen >= schema.required_children:
+        raise malformed(node, f"needs a <{min(schema.required_children - seen)}> element")
+
+
+def _check_attributes(node: XmlNode) -> None:
+    """S3 defines only attributes with a namespace, such as ``xsi:type``. Raises: MalformedXML."""
+    for name in map(str, node.attrib):
+        if not name.startswith("{"):
+            raise malformed(node, f"has the unknown attribute {_excerpt(name)!r}")
+
+
+def _resolve_alias(node: XmlNode, parent: Element) -> str:
+    """The canonical name of an element that ``parent`` does not list. Raises: MalformedXML."""
+    name = local_name(node)
+    children = parent.children or {}
+    for known, rule in children.items():
+        if name in rule.aliases:
+            return known
+    for known in children:
+        if name.lower() == known.lower():
+            raise malformed(node, f"is unknown; names are case-sensitive, write <{known}>")
+    raise malformed(node, f"is unknown or misplaced; {_expected_children(parent)}")
+
+
+def _expected_children(schema: Element) -> str:
+    names = [
+        f"<{name}>"
+        for name, rule in (schema.children or {}).items()
+        if not rule.missing_feature and not rule.is_minio_extension
+    ]
+    return f"expected one of {', '.join(names)}" if names else "expected no content"
+
+
+def _stray_text(node: XmlNode, text: str, schema: Element) -> MalformedXML:
+    return malformed(node, f"has the stray text {_excerpt(text)!r}; {_expected_children(schema)}")
+
+
+def _unsupported(node: XmlNode, rule: Element) -> S3Error:
+    if rule.is_minio_extension:
+        return malformed(node, "is a MinIO extension that SOS does not implement")
+    message = f"{rule.missing_feature} are not implemented: {_position(node)}"
+    return FeatureNotImplemented(local_name(node), rule.missing_feature, message=message)
+
+
+def malformed(node: XmlNode, problem: str) -> MalformedXML:
+    """The error for an invalid element. ``problem`` continues a sentence about the element."""
+    return _malformed_document(f"{_position(node)} {problem}")
+
+
+def _malformed_document(cause: str) -> MalformedXML:
+    return MalformedXML(message=f"{MalformedXML.default_message}: {cause}")
+
+
+def _position(node: XmlNode) -> str:
+    """``<Days> at line 7 (/LifecycleConfiguration/Rule[2]/Expiration/Days)``."""
+    path = "".join(reversed([f"/{_path_step(each)}" for each in (node, *node.iterancestors())]))
+    return f"<{_excerpt(local_name(node))}> at line {node.sourceline} ({path})"
+
+
+def _path_step(node: XmlNode) -> str:
+    name, parent = local_name(node), node.getparent()
+    namesakes = [node] if parent is None else list(children_named(parent, name))
+    index = f"[{namesakes.index(node) + 1}]" if len(namesakes) > 1 else ""
+    return _excerpt(name) + index
+
+
+def _excerpt(text: str) -> str:
+    return text.strip()[:_EXCERPT_CHARS_MAX]
+
+
+def local_name(node: XmlNode) -> str:
+    """An element's name without its namespace."""
+    return node.tag.rpartition("}")[2]
+
+
+def children_named(node: XmlNode, name: str) -> Iterator[XmlNode]:
+    """The child elements with this name, in any namespace."""
+    return node.iterchildren(f"{{*}}{name}")
+
+
+def child_named(node: XmlNode, name: str) -> XmlNode | None:
+    """The child element with this name, for a name that the schema allows once."""
+    return next(children_named(node, name), None)
+
+
+def child_texts(node: XmlNode) -> dict[str, str]:
+    """The text of each child element, by name."""
+    return {child.tag.rpartition("}")[2]: child.text or "" for child in node}
+
+
+def parse_delete(data: bytes) -> DeleteRequest:
+    """Read the body of a DeleteObjects. Raises: MalformedXML, KeyTooLongError, NotImplemented."""
+    top = parse_document(data, "Delete", tags_max=_TAGS_OF_ENTRY_MAX * DELETE_KEYS_MAX)
+    entries = tuple(map(_parse_entry, children_named(top, "Object")))
+    if len(entries) > DELETE_KEYS_MAX:
+        raise malformed(top, f"has more than {DELETE_KEYS_MAX} <Object> elements")
+    quiet = child_named(top, "Quiet")
+    return DeleteRequest(quiet=quiet is not None and quiet.text == "true", entries=entries)
+
+
+def _parse_entry(node: XmlNode) -> DeleteEntry:
+    found = child_texts(node)
+    key = found["Key"]
+    if not key:
+        raise malformed(node, "has an empty <Key>")
+    if len(key) * 4 > KEY_BYTES_MAX and len(key.encode()) > KEY_BYTES_MAX:
+        raise KeyTooLongError(str(len(key.encode())), str(KEY_BYTES_MAX))
+    etag = found.get("ETag")
+    return DeleteEntry(
+        key=key,
+        etag=etag.strip('"') if etag is not None else None,
+        version_id=found.get("VersionId"),
+    )
+
+
+# --- answers ----------------------------------------------------------------------------------------
+def render_error(error: S3Error, *, resource: str, request_id: str, host_id: str) -> bytes:
+    """The ``<Error>`` document, which has no namespace (s3.md 9). ``resource``: ``/bucket/key``."""
+    parts = [element("Code", error.code), _quoted("Message", error.message)]
+    parts += [_quoted(name, value) for name, value in error.fields]
+    names = {name for name, _ in error.fields}
+    if names.isdisjoint(("BucketName", "Key")):
+        parts.append(_quoted("Resource", resource))
+    parts += [element("RequestId", request_id), element("HostId", host_id)]
+    return f"{DECLARATION}<Error>{''.join(parts)}</Error>".encode()
+
+
+def _quoted(name: str, text: str) -> str:
+    """An element with what a stranger may have written."""
+    return element(name, printable(text[:_QUOTED_CHARS_MAX]))
+
+
+def render_owner(owner_id: str) -> str:
+    """An ``Owner`` element. AWS sends no DisplayName any more (seen)."""
+    return f"<Owner><ID>{owner_id}</ID></Owner>"
+
+
+def render_list_buckets(
+    operation: ListBuckets, page: BucketPage, *, owner_id: str, region: str
+) -> bytes:
+    """ListAllMyBucketsResult."""
+    shown_region = element("BucketRegion", region) if operation.shows_region else ""
+    parts = [render_owner(owner_id), "<Buckets>"]
+    for bucket in page.buckets:
+        name = escape(bucket.name)
+        created = format_iso(bucket.created_ms // 1000)
+        parts.append(
+            f"<Bucket><Name>{name}</Name><CreationDate>{created}</CreationDate>{shown_region}"
+            f"<BucketArn>{bucket_arn(name)}</BucketArn></Bucket>"
+        )
+    parts.append("</Buckets>")
+    if page.next_token is not None:
+        parts.append(element("ContinuationToken", page.next_token))
+    if operation.shows_region:
+        parts.append(element("Prefix", operation.prefix))
+    return document("ListAllMyBucketsResult", *parts)
+
+
+def bucket_arn(bucket: str) -> str:
+    """A bucket's Amazon resource name."""
+    return f"arn:aws:s3:::{bucket}"
+
+
+def render_location(region: str) -> bytes:
+    """LocationConstraint; the element is empty for us-east-1 (S3 API: GetBucketLocation)."""
+    return document("LocationConstraint", "" if region == "us-east-1" else escape(region))
+
+
+def parse_versioning(data: bytes) -> Versioning:
+    """The state that a VersioningConfiguration asks for. Raises: MalformedXML, NotImplemented (MFA delete)."""
+    found = child_texts(parse_document(data, "VersioningConfiguration"))
+    if found.get("MfaDelete") == "Enabled":
+        raise FeatureNotImplemented("MfaDelete", "VersioningConfiguration")
+    return _VERSIONING[found["Status"]]
+
+
+_VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
+
+
+def render_versioning(state: Versioning) -> bytes:
+    """VersioningConfiguration; empty for a bucket that was never versioned (S3 API: GetBucketVersioning)."""
+    status = "" if state is Versioning.NEVER else element("Status", state.name.capitalize())
+    return document("VersioningConfiguration", status)
+
+
+def render_copy_result(*, etag: str, modified_ms: int, checksum: Checksum) -> bytes:
+    """CopyObjectResult."""
+    digest = b64encode(checksum.digest).decode()
+    return document(
+        "CopyObjectResult",
+        element("LastModified", format_iso(modified_ms // 1000)),
+        element("ETag", f'"{etag}"'),
+        element(f"Checksum{checksum.algorithm.name}", digest),
+        element("ChecksumType", FULL_OBJECT),
+    )
+
+
+def render_delete_result(
+    request: DeleteRequest,
+    outcomes: Sequence[Rejection | Deleted | S3Error | None],
+    id_of: Callable[[VersionNumber], str],
+) -> bytes:
+    """DeleteResult, in request order. ``outcomes``: per entry, ``None`` for deleted (or absent)."""
+    parts = []
+    for entry, outcome in zip(request.entries, outcomes, strict=True):
+        named = element("Key", entry.key)
+        if entry.version_id is not None:
+            named += element("VersionId", entry.version_id)
+        if not isinstance(outcome, Rejection | S3Error):
+            if not request.quiet:
+                marker = ""
+                if outcome is not None and outcome.is_marker:
+                    made = element("DeleteMarkerVersionId", id_of(outcome.version))
+                    marker = f"<DeleteMarker>true</DeleteMarker>{made}"
+                parts.append(f"<Deleted>{named}{marker}</Deleted>")
+            continue
+        subject = Subject(key=entry.key, version_id=entry.version_id or "")
+        error = outcome if isinstance(outcome, S3Error) else s3_error_for(outcome, subject)
+        parts.append(
+            f"<Error>{named}{element('Code', error.code)}{element('Message', error.message)}</Error>"
+        )
+    return document("DeleteResult", *parts)

@@ -1,0 +1,72 @@
+"""Completes operations whose meaning depends on the catalog, before they are authorized.
+
+Authorization then sees exactly the operation that runs. Nothing here grants a permission.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from sos.catalog.rules.versions import has_lock
+from sos.s3.access.authorize import Admission, SourceAccess
+from sos.s3.access.limited_keys import allows_key
+
+if TYPE_CHECKING:
+    from sos.catalog.store.views import View
+    from sos.s3.access.authorizer import Admissions
+    from sos.s3.exchange import Exchange
+    from sos.s3.routing import operations as ops
+    from sos.service.catalog_client import CatalogAccess
+
+
+class Resolver:
+    """Reads the catalog for the few requests that need it. Each method raises Unavailable."""
+
+    def __init__(self, access: CatalogAccess, admissions: Admissions) -> None:
+        self._access = access
+        self._admissions = admissions
+
+    async def choose_source(
+        self, exchange: Exchange, operation: ops.CopyObject | ops.UploadPartCopy, proof: str
+    ) -> ops.CopyObject | ops.UploadPartCopy:
+        """Return the copy with the first reading of its source that the caller can read.
+
+        A key that the caller has no permission for counts as absent, so the answer does not
+        reveal whether it exists. A key that a policy explicitly denies ends the search.
+        """
+        source, key = operation.source, exchange.key
+        permitted = [
+            replace(operation, source=each)
+            for each in (source, *source.alternatives)
+            if allows_key(key, each.key)
+        ]
+
+        def choose(view: View) -> ops.CopyObject | ops.UploadPartCopy:
+            missing = []
+            for copy in permitted:
+                admission = Admission(
+                    self._admissions, key, copy, exchange.head, exchange.client, proof
+                )
+                access = admission.source_access(view, self._access.lookups)
+                if access in (SourceAccess.READABLE, SourceAccess.DENIED):
+                    return copy
+                if access is SourceAccess.MISSING:
+                    missing.append(copy)
+            return missing[0] if missing else operation
+
+        return await self._access.read(choose)
+
+    async def drop_needless_bypass(
+        self, operation: ops.DeleteObject | ops.DeleteObjects
+    ) -> ops.DeleteObject | ops.DeleteObjects:
+        """Return the delete without its governance bypass if the bucket has no object lock.
+
+        If object lock is enabled in the meantime, the delete honours every retention.
+        """
+
+        def is_needed(view: View) -> bool:
+            bucket = view.bucket(operation.bucket)
+            return bucket is not None and has_lock(bucket)
+
+        return replace(operation, bypasses=await self._access.read(is_needed))

@@ -1,0 +1,65 @@
+"""Headers that ask for what we do not do: refused by name, never dropped (s3.md 1.5). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from sos.s3.errors import FeatureNotImplemented
+from sos.s3.http.head import PLAIN_NAMES
+
+_REFUSED: Final = frozenset(
+    {
+        *("x-amz-website-redirect-location", "x-amz-write-offset-bytes"),
+        *("x-amz-mfa", "x-amz-bucket-namespace"),
+    }
+)
+_REFUSED_PREFIXES: Final = (
+    "x-amz-server-side-encryption",
+    "x-amz-copy-source-server-side-encryption",
+    "x-amz-grant-",
+    "x-amz-object-lock-",
+    "x-amz-bypass-governance-",
+    "x-amz-if-",
+    "x-amz-object-if-",
+    "x-amz-rename-",
+)
+# MinIO's extensions are refused, except these two on the bucket operation that each belongs to.
+# The answer without them is still true: a bucket that has objects is a 409 BucketNotEmpty.
+FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
+FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
+_AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
+NO_CONDITIONS: Final[frozenset[str]] = frozenset()
+
+
+def refuse_headers(headers: Mapping[str, str], later: frozenset[str]) -> bool:
+    """501 for every header that asks for what we do not do. ``later``: those that are parsed later.
+
+    Returns: whether there is an ``If-*`` among these.
+    """
+    is_conditional = False
+    if PLAIN_NAMES.issuperset(headers):
+        return False
+    for name in headers:
+        if name in PLAIN_NAMES:
+            continue
+        if name.startswith("x-amz-"):
+            if name in _REFUSED or (name.startswith(_REFUSED_PREFIXES) and name not in later):
+                raise FeatureNotImplemented(name)
+        elif name.startswith("if-"):
+            if name not in later:
+                raise FeatureNotImplemented(name)
+            is_conditional = True
+        elif (
+            name.startswith("x-minio-")
+            and name not in later
+            and headers[name].lower() not in ("", "false")
+        ):
+            raise FeatureNotImplemented(name)
+    return is_conditional
+
+
+def refuse_auto_extract(headers: Mapping[str, str]) -> None:
+    """Refuse an archive that MinIO would unpack. To AWS the header is ordinary metadata."""
+    if headers.get(_AUTO_EXTRACT, "").lower() == "true":
+        raise FeatureNotImplemented(_AUTO_EXTRACT)

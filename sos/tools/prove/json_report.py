@@ -1,0 +1,57 @@
+"""The report as JSON, for scripts."""
+
+from __future__ import annotations
+
+import json
+
+from sos.tools.prove.explanation import tell
+from sos.tools.prove.properties import WORDS
+from sos.tools.prove.run import Report
+from sos.tools.prove.text_report import limits, reason_rows
+from sos.tools.prove.verdict import Ruling
+
+
+def to_document(report: Report) -> str:
+    """One object; ``properties`` in the order of the printed table."""
+    document = {
+        "verdict": report.verdict.value,
+        "endpoints": report.endpoints,
+        "seconds": round(report.seconds, 1),
+        "clients": report.clients,
+        "operations": report.operations,
+        "keys": report.keys,
+        "requests": report.tally.requests,
+        "bytes_sent": report.tally.bytes_sent,
+        "bytes_received": report.tally.bytes_received,
+        "undecided": report.undecided,
+        "faults": report.faults,
+        "properties": [
+            {**_property(one), "is_extra": one.property in report.extras} for one in report.rulings
+        ],
+        "limits": limits(report),
+        "reasons": dict(reason_rows(report)),
+    }
+    return json.dumps(document, indent=2) + "\n"
+
+
+def _property(ruling: Ruling) -> dict[str, object]:
+    row: dict[str, object] = {
+        "property": ruling.property.value,
+        "claim": WORDS[ruling.property].claim,
+        "verdict": ruling.verdict.value,
+        "answers": ruling.answers,
+        "reason": ruling.reason,
+        "times": ruling.times,
+    }
+    if ruling.finding is not None:
+        story = tell(ruling.finding)
+        row["summary"] = story.summary
+        row["history"] = [
+            {
+                "start_s": round(line.start, 6), "stop_s": line.stop and round(line.stop, 6),
+                "client": line.who, "endpoint": line.through, "operation": line.what,
+                "answer": line.answer, "is_wrong": line.is_culprit,
+            }
+            for line in story.lines
+        ]  # fmt: skip
+    return row

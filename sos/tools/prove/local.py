@@ -1,0 +1,201 @@
+"""Three nodes of SOS on this machine, known by their command line and their admin port alone."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import secrets
+import shutil
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from sos.tools.prove.client import Connection, ConnectionLost, Credentials
+from sos.tools.prove.disk import enter_private_mounts, mount_small_disk, unmount
+from sos.tools.prove.links import Links
+from sos.tools.prove.processes import free_ports, is_alive, signal_tree
+from sos.tools.prove.s3 import Endpoint, parse_endpoint
+
+NODES = 3
+_SMALL_DISK_BYTES = 128 * 1024 * 1024
+_READY_S = 90.0
+_ASK_S = 5.0
+_LOOK_S = 0.05
+
+
+class NodeTrouble(Exception):
+    """A node is not what it should be after the time it has."""
+
+
+@dataclass(kw_only=True)
+class LocalNode:
+    """One node's ports, files and process."""
+
+    name: str
+    data: Path
+    node_port: int
+    s3_port: int
+    admin_port: int
+    process: subprocess.Popen[bytes] | None = None
+    environment: dict[str, str] = field(default_factory=dict)
+    has_small_disk: bool = False
+
+    @property
+    def log_path(self) -> Path:
+        return self.data.with_suffix(".log")
+
+    def signal(self, number: int) -> None:
+        """To every process of the node."""
+        assert self.process is not None
+        signal_tree(self.process.pid, number)
+
+    async def ask(self, path: str, *, timeout_s: float = _ASK_S) -> tuple[int, str]:
+        """Status code and body from the admin port; (0, "") when nobody answers."""
+        connection = Connection(
+            "127.0.0.1", self.admin_port, Credentials(access_key="", secret_key="")
+        )
+        try:
+            answer = await connection.request("GET", path, timeout_s=timeout_s)
+        except (ConnectionLost, TimeoutError):
+            return 0, ""
+        finally:
+            connection.close()
+        return answer.status, answer.body.decode(errors="replace")
+
+    async def is_ready(self) -> bool:
+        return (await self.ask("/readyz"))[0] == 200
+
+    async def status(self) -> dict[str, Any]:
+        """The JSON of `sos status --json`; empty when nobody answers."""
+        code, body = await self.ask("/status")
+        document: dict[str, Any] = json.loads(body) if code == 200 else {}
+        return document
+
+
+class LocalCluster:
+    """Addresses and keys are known from the start; nothing runs before ``start``. Made in the main thread."""
+
+    def __init__(self) -> None:
+        self.directory = Path(tempfile.mkdtemp(prefix="sos-prove-"))
+        pairs = free_ports(NODES, in_a_row=2)
+        others = free_ports(2 * NODES, beside=pairs)
+        self.nodes = [
+            LocalNode(
+                name=f"n{n + 1}", data=self.directory / f"n{n + 1}", node_port=pairs[n],
+                s3_port=others[2 * n], admin_port=others[2 * n + 1],
+            )
+            for n in range(NODES)
+        ]  # fmt: skip
+        self.links = Links()
+        self.credentials = Credentials(access_key="SOSPROVE", secret_key=secrets.token_hex(20))
+        self._cluster_key = secrets.token_hex(32)
+        self.why_no_small_disk = self._mount_small_disk(self.nodes[-1])
+
+    def endpoints(self) -> tuple[Endpoint, ...]:
+        tls = ssl.create_default_context()
+        urls = [f"http://127.0.0.1:{node.s3_port}" for node in self.nodes]
+        return tuple(replace(parse_endpoint(url, tls), refuses_by_503=True) for url in urls)
+
+    def _mount_small_disk(self, node: LocalNode) -> str:
+        """Why not; empty if the node has a disk that can be filled."""
+        node.data.mkdir()
+        try:
+            enter_private_mounts()
+            mount_small_disk(node.data, _SMALL_DISK_BYTES)
+        except OSError as error:
+            return f"no small disk can be mounted here ({(error.strerror or str(error)).lower()})"
+        node.has_small_disk = True
+        return ""
+
+    # --- life ---
+    async def start(self) -> None:
+        """All nodes, each behind proxies of its own. Raises: NodeTrouble."""
+        ports = {node.name: node.node_port for node in self.nodes}
+        for node in self.nodes:
+            node.environment = await self.links.lay(node.name, ports)
+            self.start_node(node)
+        await self.wait_ready()
+
+    def start_node(self, node: LocalNode) -> None:
+        """Start it and do not wait. It ends with this process, however that ends."""
+        seeds = ",".join(f"{one.name}=127.0.0.1:{one.node_port}" for one in self.nodes)
+        command = [
+            *(sys.executable, "-m", "sos.host.process.child", str(os.getpid()), "sos", "serve"),
+            *("--data", str(node.data), "--name", node.name, "--seeds", seeds, "--gateways", "1"),
+            *("--s3", f"127.0.0.1:{node.s3_port}", "--admin", f"127.0.0.1:{node.admin_port}"),
+        ]
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("SOS_")}
+        own = {
+            "SOS_CLUSTER_KEY": self._cluster_key,
+            "SOS_ROOT_ACCESS_KEY": self.credentials.access_key,
+            "SOS_ROOT_SECRET_KEY": self.credentials.secret_key,
+            "SOS_TEST_MODE": "1",  # allows other addresses to dial
+        }
+        with node.log_path.open("ab") as log:
+            node.process = subprocess.Popen(  # noqa: S603 - our own command line
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                env={**inherited, **own, **node.environment},
+            )  # fmt: skip
+
+    async def kill(self, node: LocalNode) -> None:
+        """SIGKILL; returns when it is dead."""
+        assert node.process is not None
+        node.process.kill()
+        await asyncio.to_thread(node.process.wait)
+        assert not is_alive(node.process.pid)
+
+    async def stop(self) -> None:
+        """End everything and remove it. May be called at any time."""
+        for node in self.nodes:
+            if node.process is not None:
+                node.process.kill()
+                node.process.wait()
+            if node.has_small_disk:
+                unmount(node.data)
+        await self.links.close()
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+    # --- waiting ---
+    async def wait_ready(self, nodes: Sequence[LocalNode] = ()) -> None:
+        """Until each serves linearizable requests. Raises: NodeTrouble."""
+        for node in nodes or self.nodes:
+            await self.wait(node.is_ready, f"{node.name} to be ready", node)
+
+    async def wait_in_sync(self) -> None:
+        """Until a leader calls every member in sync. Raises: NodeTrouble."""
+
+        async def all_in_sync() -> bool:
+            leader = await self.leader()
+            status = await leader.status() if leader is not None else {}
+            members = status.get("members", [])
+            return len(members) == NODES and all(m["in_sync"] for m in members)
+
+        await self.wait(all_in_sync, "all members to be in sync", self.nodes[0])
+
+    async def leader(self) -> LocalNode | None:
+        """The node that calls itself leader and is ready."""
+        for node in self.nodes:
+            status = await node.status()
+            if status and status["ready"] and status["leader"] == status["node"]:
+                return node
+        return None
+
+    async def wait(
+        self, condition: Callable[[], Awaitable[bool]], what: str, node: LocalNode
+    ) -> None:
+        """Raises: NodeTrouble at the deadline, with the end of the node's log."""
+        end = time.monotonic() + _READY_S
+        while not await condition():
+            if time.monotonic() > end:
+                log = node.log_path.read_text(errors="replace").strip().splitlines()[-1:]
+                raise NodeTrouble(
+                    f"waited {_READY_S:.0f} s in vain for {what}; {node.name} said: {log}"
+                )
+            await asyncio.sleep(_LOOK_S)

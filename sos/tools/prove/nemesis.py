@@ -1,0 +1,168 @@
+"""Breaks nodes of a local cluster while it is checked, one at a time, and counts only what took effect."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import shutil
+import signal
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+from sos.tools.prove import disk
+from sos.tools.prove.links import LinkFault
+from sos.tools.prove.local import LocalCluster, LocalNode, NodeTrouble
+from sos.tools.prove.run import Report, Run
+
+_HOLD_S = (1.0, 2.5)
+_CALM_S = (0.5, 1.5)
+_SILENT_S = 0.3
+
+
+FAULTS = ("kill", "kill-leader", "pause", "cut-off", "cut-one-way", "wipe", "full-disk")
+
+
+class Breaker:
+    """Strikes with every kind of fault in ``kinds`` in turn, at least once each."""
+
+    def __init__(self, cluster: LocalCluster, kinds: Sequence[str]) -> None:
+        self.hits: Counter[str] = Counter()
+        self._cluster = cluster
+        self._random = random.Random(secrets.randbits(64))  # noqa: S311 - no secret
+        strikes: dict[str, Callable[[LocalNode], Awaitable[bool]]] = {
+            "kill": self._kill,
+            "kill-leader": self._kill_leader,
+            "pause": self._pause,
+            "cut-off": self._cut_off,
+            "cut-one-way": self._cut_one_way,
+            "wipe": self._wipe,
+            "full-disk": self._fill_disk,
+        }
+        assert set(strikes) == set(FAULTS)
+        self._faults = {
+            name: strikes[name]
+            for name in kinds
+            if name != "full-disk" or not cluster.why_no_small_disk
+        }
+
+    def missing(self) -> list[str]:
+        """Kinds that never took effect."""
+        return [name for name in self._faults if not self.hits[name]]
+
+    async def break_things(self, run: Run) -> None:
+        """Until its time is over and every kind took effect, or it stops. Raises: NodeTrouble if a node does not come back."""
+        end = time.monotonic() + run.plan.seconds
+        while self.missing() or time.monotonic() < end:
+            for name in self._random.sample(list(self._faults), len(self._faults)):
+                if run.is_stopping:
+                    return
+                if time.monotonic() > end and self.hits[name]:
+                    continue
+                await asyncio.sleep(self._random.uniform(*_CALM_S))
+                victim = self._random.choice(self._cluster.nodes)
+                if await self._faults[name](victim):
+                    self.hits[name] += 1
+
+    async def _hold(self) -> None:
+        await asyncio.sleep(self._random.uniform(*_HOLD_S))
+
+    async def _restart(self, node: LocalNode) -> None:
+        self._cluster.start_node(node)
+        await self._cluster.wait_ready([node])
+
+    async def _kill(self, node: LocalNode) -> bool:
+        await self._cluster.kill(node)
+        await self._hold()
+        await self._restart(node)
+        return True
+
+    async def _kill_leader(self, _: LocalNode) -> bool:
+        leader = await self._cluster.leader()
+        return leader is not None and await self._kill(leader)
+
+    async def _pause(self, node: LocalNode) -> bool:
+        node.signal(signal.SIGSTOP)
+        try:
+            await self._hold()
+            code, _ = await node.ask("/healthz", timeout_s=_SILENT_S)
+        finally:
+            node.signal(signal.SIGCONT)
+        await self._cluster.wait_ready([node])
+        return code == 0
+
+    async def _cut_off(self, node: LocalNode) -> bool:
+        """Each second time the leader: alone, it has the most to lie about."""
+        if self.hits["cut-off"] % 2 == 0:
+            node = await self._cluster.leader() or node
+        return await self._cut(self._cluster.links.isolate(node.name))
+
+    async def _cut_one_way(self, node: LocalNode) -> bool:
+        other = self._random.choice([one for one in self._cluster.nodes if one is not node])
+        return await self._cut(self._cluster.links.cut_one_way(node.name, other.name))
+
+    async def _cut(self, cut: LinkFault) -> bool:
+        try:
+            await self._hold()
+        finally:
+            cut.heal()
+        await self._cluster.wait_ready()
+        return cut.hits() > 0
+
+    async def _wipe(self, node: LocalNode) -> bool:
+        """All its files are gone; it comes back as a new member and gets everything again."""
+        await self._cluster.wait_in_sync()  # else the last copy of something may be lost
+        await self._cluster.kill(node)
+        for path in node.data.iterdir():
+            if path.is_dir():
+                await asyncio.to_thread(shutil.rmtree, path)
+            else:
+                path.unlink()
+        await self._restart(node)
+        await self._cluster.wait_in_sync()
+        return True
+
+    async def _fill_disk(self, _: LocalNode) -> bool:
+        node = self._cluster.nodes[-1]
+        await asyncio.to_thread(disk.fill, node.data)
+        try:
+            await self._hold()
+            is_full = disk.is_full(node.data)
+        finally:
+            disk.free(node.data)
+        await self._cluster.wait_ready([node])
+        return is_full
+
+
+async def check_local(run: Run, cluster: LocalCluster, faults: Sequence[str] = FAULTS) -> Report:
+    """Start the nodes, break them while ``run`` asks them, remove everything. Raises: NodeTrouble if they do not start."""
+    breaker = Breaker(cluster, faults)
+    troubles: list[str] = []
+
+    async def disturb() -> None:
+        await run.began.wait()
+        try:
+            await breaker.break_things(run)
+        except NodeTrouble as error:
+            troubles.append(str(error))
+        finally:
+            run.may_end.set()
+
+    run.may_end.clear()
+    run.phase = "three nodes start"
+    disturbing = asyncio.create_task(disturb())
+    try:
+        await cluster.start()
+        report = await run.run()
+    finally:
+        disturbing.cancel()
+        await asyncio.gather(disturbing, return_exceptions=True)
+        await cluster.stop()
+    troubles = [*report.doubts, *troubles]
+    troubles += [f"this fault never took effect: {name}" for name in breaker.missing()]
+    notes = list(report.notes)
+    if cluster.why_no_small_disk and "full-disk" in faults:
+        notes.append(f"full-disk skipped because {cluster.why_no_small_disk}")
+    return replace(report, faults=dict(breaker.hits), doubts=tuple(troubles), notes=tuple(notes))

@@ -1,0 +1,182 @@
+"""Kinds of work: each tries one promise hard, on a few keys, with as many lies as possible standing out."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from sos.tools.prove.history import NONE
+from sos.tools.prove.recording import Cell, Upload
+from sos.tools.prove.workload import Client
+
+_UPLOADS_MAX = 4  # on a key at a time
+_PART_BYTES_MIN = 5 * 1024 * 1024  # of all parts but the last (S3 UG: qfacts)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Family:
+    """``step``: one client's next move. A cell serves ``ops_max`` ops, for the checker's cost grows with what is pending."""
+
+    name: str
+    keys: int
+    step: Callable[[Client, Cell], Awaitable[None]]
+    ops_max: int = 90
+    clients_max: int = 6
+    weight: float = 1.0
+    every_s: float = 0.0  # a new cell at most this often
+
+
+async def _kept(client: Client, cell: Cell) -> None:
+    """Write a fresh key once or twice, or copy it to another one, and leave it alone: whether it is kept then shows without any doubt."""
+    if not cell.untouched:
+        return
+    key = cell.untouched.pop()
+    await client.put(cell, key)
+    choice = client.random.random()
+    if choice < 0.25:
+        await client.put(cell, key)
+    elif choice < 0.6:
+        await client.delete(cell, key)
+    elif choice < 0.75 and cell.untouched:
+        await client.copy(cell, key, cell.untouched.pop())
+
+
+async def _plain(client: Client, cell: Cell) -> None:
+    (key,) = cell.keys
+    choice = client.random.random()
+    if choice < 0.35:
+        await client.put(cell, key)
+    elif choice < 0.7:
+        await client.get(cell, key)
+    elif choice < 0.87:
+        await client.head(cell, key)
+    else:
+        await client.delete(cell, key)
+
+
+async def _create(client: Client, cell: Cell) -> None:
+    """Several create one key at a time; one of them, or somebody else, deletes it."""
+    (key,) = cell.keys
+    choice = client.random.random()
+    if choice < 0.6:
+        await client.put(cell, key, NONE)
+    elif choice < 0.8:
+        await client.get(cell, key)
+    else:
+        await client.delete(cell, key)
+
+
+async def _swap(client: Client, cell: Cell) -> None:
+    """Several replace the same version at a time, some a version that is gone."""
+    (key,) = cell.keys
+    known, old = cell.etags.get(key), cell.old_etags.get(key)
+    choice = client.random.random()
+    if known is None:
+        await client.put(cell, key)
+    elif choice < 0.6:
+        await client.put(cell, key, known)
+    elif choice < 0.75 and old is not None:
+        await client.put(cell, key, old)
+    elif choice < 0.95:
+        await client.get(cell, key)
+    else:
+        await client.put(cell, key)
+
+
+async def _conditional_delete(client: Client, cell: Cell) -> None:
+    (key,) = cell.keys
+    known, old = cell.etags.get(key), cell.old_etags.get(key)
+    choice = client.random.random()
+    if known is None or choice < 0.4:
+        await client.put(cell, key)
+    elif choice < 0.6:
+        await client.delete(cell, key, known)
+    elif choice < 0.8 and old is not None:
+        await client.delete(cell, key, old)
+    else:
+        await client.get(cell, key)
+
+
+async def _list(client: Client, cell: Cell) -> None:
+    choice = client.random.random()
+    key = client.random.choice(cell.keys)
+    if choice < 0.35:
+        await client.put(cell, key)
+    elif choice < 0.5:
+        await client.delete(cell, key)
+    else:
+        await client.list_keys(cell)
+
+
+async def _copy(client: Client, cell: Cell) -> None:
+    choice = client.random.random()
+    source, key = client.random.sample(cell.keys, 2)
+    if choice < 0.35:
+        await client.put(cell, key)
+    elif choice < 0.65:
+        await client.copy(cell, source, key)
+    elif choice < 0.95:
+        await client.get(cell, key)
+    else:
+        await client.delete(cell, key)
+
+
+async def _multipart(client: Client, cell: Cell) -> None:
+    """Small uploads of one part; several clients complete, abort and change one of them at a time."""
+    (key,) = cell.keys
+    choice = client.random.random()
+    uploads = cell.uploads[-_UPLOADS_MAX:]
+    is_any_open = any(not upload.is_closing for upload in uploads)
+    if choice < 0.25 and cell.ops:
+        await client.get(cell, key)
+        return
+    if not is_any_open or choice < 0.3:
+        upload = await client.create_upload(cell, key)
+        if upload is not None:
+            await client.put_part(cell, upload, 1)
+        return
+    upload = client.random.choice(uploads)
+    if not upload.newest:
+        await client.put_part(cell, upload, 1)
+    elif choice < 0.45:
+        await client.list_parts(cell, upload, (1,))
+    elif choice < 0.55:
+        await client.put_part(cell, upload, 1)
+    elif choice < 0.62:
+        upload.is_closing = True
+        await client.abort(cell, upload)
+    else:
+        upload.is_closing = True
+        await client.complete(cell, upload)
+        await client.get(cell, key)  # before another one replaces it
+
+
+async def _large(client: Client, cell: Cell) -> None:
+    """An object of two real parts, written over a small one and read at once."""
+    (key,) = cell.keys
+    if cell.ops:
+        return
+    await client.put(cell, key)
+    upload = await client.create_upload(cell, key)
+    if upload is not None and await _put_both(client, cell, upload):
+        await client.get(cell, key)
+        await client.complete(cell, upload)
+        await client.get(cell, key)
+
+
+async def _put_both(client: Client, cell: Cell, upload: Upload) -> bool:
+    first = await client.put_part(cell, upload, 1, _PART_BYTES_MIN)
+    return first.is_ok and (await client.put_part(cell, upload, 2)).is_ok
+
+
+FAMILIES = (
+    Family(name="kept", keys=8, step=_kept, ops_max=16, clients_max=3),
+    Family(name="plain", keys=1, step=_plain, weight=1.5),
+    Family(name="create", keys=1, step=_create, weight=1.2),
+    Family(name="swap", keys=1, step=_swap, weight=1.2),
+    Family(name="conditional-delete", keys=1, step=_conditional_delete),
+    Family(name="list", keys=3, step=_list, weight=1.2),
+    Family(name="copy", keys=3, step=_copy),
+    Family(name="multipart", keys=1, step=_multipart),
+    Family(name="large", keys=1, step=_large, clients_max=1, ops_max=1, weight=0.5, every_s=20.0),
+)

@@ -1,0 +1,51 @@
+"""Looks for one order that explains a history, depth first (Wing and Gong 1993, with Lowe's memory of what was tried).
+
+``linearizability`` keeps all orders, and gives up where twenty writes waited for one election. They take effect in about
+the order of their calls, so trying that first soon finds one.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import inf
+
+from sos.tools.prove.history import READS, UNSEEN, Op
+from sos.tools.prove.linearizability import noticed_values, steps_for
+from sos.tools.prove.model import State, changes_nothing
+
+_TRIES_MAX = 500_000
+
+
+def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
+    """True proves ``group`` linearizable; False may also mean that it gave up."""
+    ops = [op for op in group if op.returned is not None or op.kind not in READS]
+    ops.sort(key=lambda op: inf if op.returned is None else op.returned)
+    registers = sorted({name for op in ops for name in op.touched()})
+    index = {name: at for at, name in enumerate(registers)}
+    steps = [steps_for(op, index) for op in ops]
+    shown = [noticed_values([replace(op, condition="", parts=())]) - {UNSEEN} for op in ops]
+    # A state, and a bit for each op that is placed.
+    start: tuple[State, int] = ((None,) * len(registers), 0)
+    stack, tried = [start], {start}
+    while stack and len(tried) < tries_max:
+        state, placed = stack.pop()
+        left = [n for n in range(len(ops)) if not placed >> n & 1]
+        due = ops[left[0]].returned if left else None
+        if due is None:
+            return True  # the rest may never have taken effect
+        at_hand = {*state, *(value for n in left for value in (ops[n].value, *ops[n].choices))}
+        if not all(shown[n] <= at_hand for n in left):
+            continue  # a value is gone for good that somebody has yet to see
+        moves = [
+            (n, after)
+            for n in left
+            if ops[n].called <= due
+            for step in steps[n]
+            if (after := step(state)) is not None
+        ]
+        harmless = [move for move in moves if changes_nothing(ops[move[0]])]
+        for n, after in harmless[:1] or sorted(moves, key=lambda move: -ops[move[0]].called):
+            if (one := (after, placed | 1 << n)) not in tried:
+                tried.add(one)
+                stack.append(one)
+    return False

@@ -1,0 +1,351 @@
+"""Verifies one data directory, part by part. Read-only; see the package for what that means."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Callable
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from sos.base.errors import (
+    DAMAGE_NOTE_NAME,
+    FatalStop,
+    MadeByNewer,
+    SosError,
+    StartRefused,
+    is_shortage,
+    without_advice,
+)
+from sos.catalog.integrity.check_markers import CRASH_CODES
+from sos.catalog.store.environment import has_pointer
+from sos.cluster.bootstrap.identity import (
+    IDENTITY_NAME,
+    LOCK_NAME,
+    MARK_NAME,
+    PARTS,
+    Empty,
+    Formed,
+    Identity,
+    read_identity,
+)
+from sos.cluster.recovery import quarantine
+from sos.host.disk_errors import shut_out_of
+from sos.host.process.child import child_command
+from sos.raft.log.journal import FileJournal, open_journal
+from sos.raft.snapshot import misfit_words, will_attach
+from sos.raft.transport.boot_numbers import BOOTS_NAME, decode_boots
+from sos.tools.verify.findings import Finding, Progress, shortage_words
+from sos.tools.verify.readonly import ReadOnlyDisk
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_PROGRESS_BYTES: Final = 16 * 1024 * 1024
+_ERROR_CHARS: Final = 300
+
+OnProgress = Callable[[Progress], None]
+OnFinding = Callable[[Finding], None]
+
+
+class NotVerifiable(SosError):
+    """There is nothing to verify here, or a node runs on it; one line that says what to do."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Report:
+    """``facts``: what was read, as plain values."""
+
+    node: str = ""
+    findings: list[Finding] = field(default_factory=list)
+    facts: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def is_clean(self) -> bool:
+        return not any(finding.is_damage for finding in self.findings)
+
+
+def verify_directory(
+    path: Path,
+    *,
+    on_progress: OnProgress = lambda _: None,
+    on_finding: OnFinding = lambda _: None,
+) -> Report:
+    """Read everything in the data directory of a stopped node. Raises: NotVerifiable."""
+    with _locked(path):
+        try:
+            if (closed := shut_out_of(path, os.R_OK)) is not None:
+                raise _shut_out(closed)
+            return _Verification(path, on_progress, on_finding).run()
+        except (MadeByNewer, OSError, MemoryError) as error:
+            _check_tells_of_damage(error)
+            raise
+
+
+def _check_tells_of_damage(error: BaseException) -> None:
+    """Raises: NotVerifiable, if ``error`` says nothing of the directory."""
+    if isinstance(error, MadeByNewer):
+        raise NotVerifiable(str(error)) from error
+    if is_shortage(error):
+        raise NotVerifiable(shortage_words(error)) from error
+
+
+def _shut_out(path: str | Path) -> NotVerifiable:
+    return NotVerifiable(f"{path} may not be read by this user: see who owns it")
+
+
+@contextmanager
+def _locked(path: Path) -> Iterator[None]:
+    """Keep a node from starting meanwhile; by a descriptor that cannot write."""
+    if not path.is_dir():
+        raise NotVerifiable(f"{path}: no such directory")
+    try:
+        descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        descriptor = None
+    except OSError as error:
+        raise NotVerifiable(f"{path} cannot be read: {error.strerror}") from error
+    if descriptor is None:  # as in a backup that left it out; every start makes it first
+        if not os.path.lexists(path / IDENTITY_NAME):
+            raise NotVerifiable(f"{path} is no data directory of a node: it has no identity")
+        yield
+        if os.path.lexists(path / LOCK_NAME):
+            raise NotVerifiable(
+                f"{path} was taken into use meanwhile: what was found does not count"
+            )
+        return
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise NotVerifiable(
+                f"{path} is in use by a running node, or another command: stop it first, or use `sos scrub --now`"
+            ) from error
+        yield
+    finally:
+        os.close(descriptor)
+
+
+class _Verification:
+    """One run."""
+
+    def __init__(self, path: Path, on_progress: OnProgress, on_finding: OnFinding) -> None:
+        self._path = path
+        self._on_progress = on_progress
+        self._on_finding = on_finding
+        self._report = Report()
+
+    def run(self) -> Report:
+        disk = ReadOnlyDisk()
+        identity = self._identity(disk)
+        if identity is None:
+            self._blobs_alone()
+            return self._report
+        self._report.node = identity.node
+        self._marks(identity)
+        with self._reading(DAMAGE_NOTE_NAME):
+            self._noted(disk, identity)
+        with self._reading(quarantine.QUARANTINE_NAME, is_needed=False):
+            self._aside(disk)
+        with self._reading(BOOTS_NAME):
+            self._boots()
+        journal = self._journal(identity)
+        try:
+            self._catalog(identity, journal)
+        finally:
+            if journal is not None:
+                journal.close()
+        return self._report
+
+    def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
+        if has_pointer(self._path / "catalog"):
+            how = self._run_child(identity.node)
+            self._check_fit(identity, journal)
+            if how is None:
+                return
+            self._damage("catalog", "catalog", f"reading it, or a blob that it names, ended {how}")
+        elif self._report.facts.get("journal_last", 0) > 1 or self._report.facts.get("term", 0) > 0:
+            self._damage(
+                "catalog", "catalog/current", "missing, and the journal beside it is not empty"
+            )
+        self._blobs_alone()
+
+    def _blobs_alone(self) -> None:
+        if (how := self._run_child()) is not None:
+            self._damage("blobs", "blobs", f"reading them ended {how}")
+
+    def _found(self, finding: Finding) -> None:
+        self._report.findings.append(finding)
+        self._on_finding(finding)
+
+    def _damage(self, part: str, where: str, what: str) -> None:
+        self._found(Finding(part=part, where=where, what=what))
+
+    def _note(self, part: str, where: str, what: str) -> None:
+        self._found(Finding(part=part, where=where, what=what, is_damage=False))
+
+    @contextmanager
+    def _reading(self, name: str, *, is_needed: bool = True) -> Iterator[None]:
+        """What cannot be read beside the parts keeps none of them from being checked. Raises: NotVerifiable."""
+        try:
+            yield
+        except PermissionError as error:
+            raise _shut_out(error.filename) from error
+        except OSError as error:
+            _check_tells_of_damage(error)
+            tell = self._damage if is_needed else self._note
+            tell("identity", name, f"cannot be read: {error.strerror}")
+
+    # --- parts ------------------------------------------------------------------------------------
+    def _identity(self, disk: ReadOnlyDisk) -> Identity | None:
+        try:
+            found = read_identity(disk, str(self._path))
+        except (StartRefused, FatalStop) as error:
+            _check_tells_of_damage(error)
+            self._damage("identity", "identity", without_advice(str(error)))
+            self._note("identity", "identity", "without it, journal and catalog were not read")
+            return None
+        if found is None:
+            self._note("identity", "identity", "none: this node never started, or was emptied")
+            return None
+        if found.is_copy:
+            what = "this directory is a copy of the one that the node wrote; it will not be started"
+            self._note("identity", "identity", what)
+        formation = found.identity.formation
+        if isinstance(formation, Empty):
+            self._note("identity", "identity", "the node belongs to no cluster yet")
+        return found.identity
+
+    def _marks(self, identity: Identity) -> None:
+        """Each part carries the incarnation that it belongs to."""
+        for part in PARTS:
+            name = f"{part}/{MARK_NAME}"
+            with self._reading(name):
+                if (self._path / name).read_bytes() != f"{identity.incarnation}\n".encode():
+                    what = f"is of another incarnation than {identity.incarnation}"
+                    self._damage("identity", name, what)
+
+    def _noted(self, disk: ReadOnlyDisk, identity: Identity) -> None:
+        """What the node itself found before: no start uses such a directory, though every byte is sound."""
+        if identity.left_behind:
+            self._note("identity", "identity", "stayed behind a `sos recover`: no start uses it")
+        if identity.knows_more:
+            self._note(
+                "identity", "identity", "has writes that a majority forgot: no start uses it"
+            )
+        note = quarantine.read_note(disk, str(self._path))
+        if note is not None and note.is_about(identity):
+            what = f"comes back as an empty member once the others run without it: {note.why}"
+            self._damage("identity", DAMAGE_NOTE_NAME, what)
+
+    def _aside(self, disk: ReadOnlyDisk) -> None:
+        for aside in quarantine.list_aside(disk, str(self._path)):
+            self._note(
+                "identity", os.path.relpath(aside.path, self._path), f"put aside: {aside.why}"
+            )
+
+    def _boots(self) -> None:
+        path = self._path / BOOTS_NAME
+        if path.exists() and decode_boots(path.read_bytes()) is None:
+            what = "fails its checks: the highest start numbers of the other nodes are forgotten"
+            self._damage("identity", BOOTS_NAME, what)
+
+    def _journal(self, identity: Identity) -> FileJournal | None:
+        """By the code that a start runs: every record in force, the vote, and that they fit together. It is left open."""
+        directory = self._path / "journal"
+        if not directory.is_dir():
+            self._damage("journal", "journal", "the directory is missing")
+            return None
+        total = sum(path.stat().st_size for path in directory.iterdir() if path.is_file())
+        done = told = 0
+
+        def on_read(count: int) -> None:
+            nonlocal done, told
+            done += count
+            if done - told >= _PROGRESS_BYTES:
+                told = done
+                self._on_progress(
+                    Progress(part="journal", done=min(done, total), total=total, unit="bytes")
+                )
+
+        try:
+            journal = open_journal(
+                ReadOnlyDisk(on_read), str(directory), incarnation=identity.incarnation
+            )
+        except (StartRefused, FatalStop) as error:
+            _check_tells_of_damage(error)
+            self._damage("journal", "journal", without_advice(str(error)))
+            return None
+        facts = self._report.facts
+        facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
+        facts["term"] = journal.getCurrentTerm()
+        if journal.recovered.torn_tail:
+            what = "the end was never synced, and the next start cuts it: nothing that counts"
+            self._note("journal", "journal", what)
+        return journal
+
+    def _run_child(self, *node: str) -> str | None:
+        """The catalog of ``node`` and its blobs; without one, the blobs alone. How it ended, if not in order.
+
+        Raises: NotVerifiable.
+        """
+        has_begun = is_whole = False
+        with subprocess.Popen(  # noqa: S603 - our own interpreter and module names
+            child_command("sos.tools.verify.catalog", str(self._path), *node),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
+            assert process.stdout is not None
+            for line in process.stdout:
+                has_begun = True
+                is_whole = self._take(json.loads(line)) or is_whole
+            _, complaint = process.communicate()
+        if is_whole and process.returncode == 0:
+            return None
+        last = complaint.strip().rpartition("\n")[2][-_ERROR_CHARS:]
+        code = process.returncode
+        how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
+        if not has_begun or (code < 0 and code not in CRASH_CODES):
+            raise NotVerifiable(
+                f"not checked to the end: its reader ended {how}, perhaps for want of memory (see `dmesg`)"
+            )
+        return how
+
+    def _take(self, document: dict[str, Any]) -> bool:
+        """One line of the child; True for the last. Raises: NotVerifiable."""
+        if "finding" in document:
+            self._found(Finding(**document["finding"]))
+        elif "progress" in document:
+            self._on_progress(Progress(**document["progress"]))
+        elif "facts" in document:
+            self._report.facts |= document["facts"]
+        elif "refusal" in document:
+            raise NotVerifiable(document["refusal"])
+        return "end" in document
+
+    def _check_fit(self, identity: Identity, journal: FileJournal | None) -> None:
+        """Journal, catalog and identity are of one time and one cluster."""
+        facts, formation = self._report.facts, identity.formation
+        applied = facts.get("applied_index")
+        if applied is None:
+            return
+        if isinstance(formation, Formed) and formation.cluster_id.hex() != facts["cluster_id"]:
+            self._damage("catalog", "catalog", "is of another cluster than the identity")
+        if journal is None:
+            return
+        point = (applied, facts["applied_term"])
+        what = misfit_words(journal, point)
+        if not will_attach(journal, point, is_as_installed=facts["is_as_installed"]):
+            if applied < journal.first_index:
+                self._damage("catalog", "catalog", f"{what}: an older copy")
+            else:
+                self._damage("journal", "journal", f"{what}: an older copy, or it lost its end")
+        elif applied > max(journal.last_index, 1):
+            self._note("journal", "journal", f"{what}: a start after a snapshot sets it right")

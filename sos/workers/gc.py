@@ -1,0 +1,238 @@
+"""What a node does by itself with its own blob files: unlink forgotten ones, sweep orphans, empty the quarantine.
+
+Both follow from this node's applied catalog alone (design 9, protocols.md 4.4): a forgotten blob is never
+named again, and a blob that is not named and lies below the sweep floor never will be.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import DiskFull, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.results import ForgottenBlob
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.blob.store.files import BlobFiles
+    from sos.blob.store.quarantine import BadCopy
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.service.peers import MemberAddresses
+
+_PAGE: Final = 1000
+_TURN_S: Final = 1.0
+_SWEEP_PERIODS: Final = 10  # a sweep lists every directory: once in so many raises of the floor
+# So long a copy that was interrupted may wait for the next attempt, at least.
+_BEGUN_S: Final = 600.0
+_BAD_S: Final = 600.0  # between two looks at what is in quarantine
+_PINS_S: Final = 60.0
+_INDEX_BYTES: Final = 8  # a blob id starts with the applied index at which its upload began
+
+
+class Upkeep:
+    """Runs in gateway 0 only: two would unlink the same files."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogAccess,
+        members: MemberAddresses,
+        files: BlobFiles,
+        clock: Clock,
+        unlink_delay_s: float,
+        sweep_period_s: float,
+        remove_unread: Callable[[], Awaitable[None]],
+        has_only_copy: Callable[[], bool],
+    ) -> None:
+        """``remove_unread``: frees the room of catalog copies that nobody fetches any more.
+
+        ``has_only_copy``: whether a catalog that was put aside names files which this one does not; then nothing is swept.
+        """
+        self._has_only_copy = has_only_copy
+        self._remove_unread = remove_unread
+        self._access = access
+        self._members = members
+        self._files = files
+        self._clock = clock
+        self._unlink_delay_s = unlink_delay_s
+        self._sweep_s = sweep_period_s * _SWEEP_PERIODS
+        self._turn_s = min(_TURN_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
+        self._applied: deque[tuple[float, int]] = deque()  # when which index was seen
+        self._read_to: ForgottenBlob | None = None
+        self._kept: deque[tuple[float, BlobId]] = deque()  # when a file could not be unlinked
+        self._swept_floor = 0
+        self._sweep_at_s = clock.monotonic()
+        self._forget_at_s = clock.monotonic()
+        self._tidy_at_s = clock.monotonic()
+        self._unpin_at_s = clock.monotonic()
+        self._orphans: deque[tuple[float, BlobId]] = deque()  # when a sweep found them
+        self.unlinked = 0
+        self.swept = 0
+
+    async def run(self) -> None:
+        """For ever; ends by cancellation."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._repeat(self.sweep))  # of millions of files it takes minutes
+            await self._repeat(self._tidy)
+
+    async def _tidy(self) -> None:
+        await self.unlink_forgotten()
+        await self.forget_begun()
+        await self._remove_expired_pins()
+        await self._remove_unread()
+        await self.tidy_quarantine()
+
+    async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            await asyncio.sleep(self._turn_s)
+            try:
+                await work()
+            except (Unavailable, DiskFull) as error:
+                log.warning("upkeep.paused", why=str(error))
+            except OSError as error:  # garbage stays; what is named is not touched here
+                log.error("upkeep.failed", why=str(error))
+            except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, deletes must still free space
+                log.error("upkeep.failed", exc_info=True)
+
+    async def unlink_forgotten(self) -> None:
+        """Unlink what this node saw forgotten at least ``unlink_delay_s`` ago: readers on their way are done by then."""
+        now = self._clock.monotonic()
+        index, floor = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
+        if self._read_to is None:  # what was forgotten below the floor, the first sweep takes
+            self._read_to = ForgottenBlob(index=floor, blob=BlobId(b""))
+        if not self._applied or self._applied[-1][1] != index:
+            self._applied.append((now, index))
+        seen_by = now - self._unlink_delay_s
+        while len(self._applied) > 1 and self._applied[1][0] <= seen_by:
+            self._applied.popleft()
+        for _ in range(len(self._kept)):
+            if self._kept[0][0] > seen_by:
+                break
+            await self._unlink(self._kept.popleft()[1])
+        if self._applied[0][0] <= seen_by:
+            await self._unlink_up_to(self._applied[0][1])
+
+    async def _unlink_up_to(self, index: int) -> None:
+        """The files of all that was forgotten by ``index``, however many: else garbage could come faster than it goes."""
+        while True:
+            page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
+            due = [row for row in page if row.index <= index]
+            if not due:
+                return
+            absent = set(await self._files.absent([row.blob for row in due]))
+            for row in due:
+                self._read_to = row
+                if row.blob not in absent:
+                    await self._unlink(row.blob)
+
+    async def _unlink(self, blob: BlobId) -> None:
+        """What a reader pins, or what fails, has another turn after another delay: the sweep comes hours later."""
+        self._kept.append((self._clock.monotonic(), blob))
+        if await self._files.drop(blob):
+            self._kept.pop()
+            self.unlinked += 1
+
+    async def forget_begun(self) -> None:
+        """Free the room of copies that nobody goes on with: their blob is gone, or others hold enough of it."""
+        now = self._clock.monotonic()
+        if now < self._forget_at_s:
+            return
+        self._forget_at_s = now + _BEGUN_S
+        begun = await self._files.begun()
+        # After a barrier: a node without a leader may be all that `sos recover` will have.
+        only = await self._access.read(partial(self._unheld, begun)) if begun else set()
+        await self._files.forget_begun(but=only)
+
+    def _unheld(self, blobs: list[BlobId], view: View) -> set[BlobId]:
+        records = filter(None, map(view.blob_file, blobs))
+        return {record.blob for record in records if not self._members.has_any(record.holders)}
+
+    async def _remove_expired_pins(self) -> None:
+        now = self._clock.monotonic()
+        if now >= self._unpin_at_s:
+            self._unpin_at_s = now + _PINS_S
+            await self._files.remove_expired_pins()
+
+    async def tidy_quarantine(self) -> None:
+        """Free the room of bad copies once a write quorum has good ones, or nothing names their blob any more."""
+        now = self._clock.monotonic()
+        if now < self._tidy_at_s:
+            return
+        self._tidy_at_s = now + _BAD_S
+        bad = await self._files.bad_copies()
+        for start in range(0, len(bad), _PAGE):
+            page = bad[start : start + _PAGE]
+            absent = set(await self._files.absent([copy.blob for copy in page]))
+            # After a barrier: rows of yesterday may count copies that were lost since.
+            needless = await self._access.read(partial(self._needless, page, absent))
+            waiting = await self._wait_for_repair(absent)
+            await self._files.remove_bad([copy for copy in needless if copy.blob not in waiting])
+
+    async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
+        """Those whose new copy fits beside the bad one: only the repair shows that the copies of others are good."""
+        records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
+        sizes = {record.blob: record.size_bytes for record in records if record is not None}
+        return set(await self._files.repairable(sizes))
+
+    def _needless(self, page: list[BadCopy], absent: set[BlobId], view: View) -> list[BadCopy]:
+        state = self._access.link.state
+        limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
+        staying = {member.node for member in self._members.staying()}
+        found = []
+        for copy in page:
+            record = view.blob_file(copy.blob)
+            if record is None:
+                is_needed = copy.blob[:_INDEX_BYTES] >= limit
+            else:
+                holders = staying.intersection(record.holders)
+                if copy.blob in absent:  # the catalog may not have heard of the loss yet
+                    holders.discard(state.node)
+                is_needed = len(holders) < state.write_quorum
+            if not is_needed:
+                found.append(copy)
+        return found
+
+    async def sweep(self) -> None:
+        """Unlink files below the sweep floor of the applied state that no row names.
+
+        After the same delay as forgotten ones: an old blob that was forgotten a moment ago is among them.
+        """
+        now = self._clock.monotonic()
+        while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
+            _, blob = self._orphans.popleft()
+            if not await self._files.absent([blob]) and await self._files.drop(blob):
+                self.swept += 1
+                log.info("upkeep.orphan.swept", blob=blob.hex())
+        if now < self._sweep_at_s or self._orphans:
+            return
+        floor = self._access.peek(lambda view: view.sweep_floor())
+        if floor <= self._swept_floor:
+            return
+        self._sweep_at_s = now + self._sweep_s
+        if self._has_only_copy():
+            log.warning(
+                "upkeep.sweep.skipped", why="the quarantine has the only copy of some writes"
+            )
+            return
+        limit = floor.to_bytes(_INDEX_BYTES, "big")
+        after: BlobId | None = None
+        while True:
+            page = await self._files.inventory(after, _PAGE)
+            below = [blob for blob in page if blob[:_INDEX_BYTES] < limit]
+            unnamed = self._access.peek(partial(_unnamed, blobs=below))
+            found_at = self._clock.monotonic()
+            self._orphans.extend((found_at, blob) for blob in unnamed)
+            if len(page) < _PAGE or len(below) < len(page):
+                break
+            after = page[-1]
+        self._swept_floor, self._sweep_at_s = floor, self._clock.monotonic() + self._sweep_s
+
+
+def _unnamed(view: View, blobs: list[BlobId]) -> list[BlobId]:
+    return [blob for blob in blobs if view.blob_file(blob) is None]

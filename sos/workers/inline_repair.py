@@ -1,0 +1,54 @@
+"""Small bodies that the start of this node found rotten are put back as soon as the cluster serves (docs/decisions/0112)."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import BadRow, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.integrity import check_markers
+from sos.service.catalog_client import CatalogAccess
+
+_AGAIN_S: Final = 1.0
+# After a power cut the member that has the original may start later than a majority.
+_PASSES_MAX: Final = 30
+
+
+async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
+    """If ``catalog``, the directory, has the mark. What stays rotten while a majority answers is reported as damage."""
+    if not await _is_marked(catalog):
+        return
+    log.error("service.rotten.found")
+    for _ in range(_PASSES_MAX):
+        if (bad := await _pass(access)) is None:
+            check_markers.clear_rotten_bodies(catalog)
+            log.info("service.rotten.put_back")
+            return
+        await asyncio.sleep(_AGAIN_S)
+    assert bad is not None
+    access.damaged(bad)
+
+
+async def _is_marked(catalog: Path) -> bool:
+    """Asked until there is an answer: with the mark this node is not in sync."""
+    while True:
+        try:
+            return check_markers.has_rotten_bodies(catalog)
+        except (OSError, MemoryError) as error:
+            log.error("service.rotten.failed", why=repr(error))
+        await asyncio.sleep(_AGAIN_S)
+
+
+async def _pass(access: CatalogAccess) -> BadRow | None:
+    """As ``restore_bodies``, once a majority answers: without one, nobody could heal an empty member either."""
+    while True:
+        try:
+            await access.link.barrier()
+            return await access.restore_bodies()
+        except Unavailable:
+            pass
+        except Exception:  # noqa: BLE001 - a worker loop: nobody else would tell, or try again
+            log.error("service.rotten.failed", exc_info=True)
+        await asyncio.sleep(_AGAIN_S)

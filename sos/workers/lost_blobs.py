@@ -1,0 +1,130 @@
+"""Blobs of which no member has a good copy, and the objects that name them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Set
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sos.base.telemetry import log
+from sos.catalog.schema.model import Versioning, VersionNumber
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, UploadId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.service.peers import MemberAddresses
+
+# What clients call a version, by the cluster's secret (``sos.s3.protocol.version_ids``).
+VersionId = Callable[[bytes, VersionNumber], str]
+
+_PAGE: Final = 500  # rows decoded without an await
+_NAMED_MAX: Final = 16  # told in the status; the log has them all
+_LISTED_MAX: Final = 100_000
+
+
+class Damaged:
+    """The list of one node, kept true by ``note``. What nobody can read is found by nobody else: hence the names."""
+
+    def __init__(
+        self, access: CatalogAccess, members: MemberAddresses, version_id: VersionId
+    ) -> None:
+        self._version_id = version_id
+        self._access = access
+        self._members = members
+        self._blobs: dict[BlobId, None] = {}
+        self._objects: list[str] = []
+        self._named: frozenset[BlobId] = frozenset()  # what ``_objects`` is of
+
+    def __contains__(self, blob: BlobId) -> bool:
+        return blob in self._blobs
+
+    def __len__(self) -> int:
+        return len(self._blobs)
+
+    @property
+    def blobs(self) -> tuple[BlobId, ...]:
+        return tuple(self._blobs)
+
+    @property
+    def shown(self) -> tuple[list[str], list[str]]:
+        """The first blobs in hex, and the first objects as BUCKET/KEY."""
+        return [blob.hex() for blob in self.blobs[:_NAMED_MAX]], self._objects[:_NAMED_MAX]
+
+    def note(self, blob: BlobId, record: BlobRecord | None) -> None:
+        """What the catalog says of ``blob`` now; None: nothing names it any more."""
+        if record is None or self._members.has_any(record.holders):
+            self._blobs.pop(blob, None)
+        elif blob not in self._blobs and len(self._blobs) < _LISTED_MAX:
+            self._blobs[blob] = None
+            log.error("scrub.blob.damaged", blob=blob.hex(), bytes=record.size_bytes)
+
+    async def find_names(self, *, anew: bool = False) -> None:
+        """Look through all keys, if the list changed: no row leads from a blob to its objects. Raises: Unavailable.
+
+        ``anew``: also if it did not; objects that share a blob come and go. Only then the log names again what it has named.
+        """
+        wanted = frozenset(self._blobs)
+        if wanted == self._named and not anew:
+            return
+        found: list[str] = []
+        told = frozenset(() if anew else self._objects)
+        uploads = await self._find_uploads(wanted) if wanted else set()
+        sought = wanted | uploads
+        for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
+            after: tuple[str, int] | None = ("", 0)
+            while after is not None:
+                versions, after = self._access.peek(
+                    partial(_objects, bucket.bucket_id, sought, after)
+                )
+                found += [self._tell(bucket, key, version, told) for key, version in versions]
+                await asyncio.sleep(0)  # requests go first
+        for upload in sorted(uploads):
+            if (name := self._access.peek(partial(_unfinished, upload))) is not None:
+                if name not in told:
+                    log.error("scrub.upload.damaged", upload=name)
+                found.append(name)
+        self._objects, self._named = found, wanted
+
+    def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber, told: Set[str]) -> str:
+        """Name it, and log it if that is news. Where keys have versions, neither a new one nor a delete marker lets go of the damaged one."""
+        name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
+        if bucket.versioning is not Versioning.NEVER:
+            secret = self._access.peek(lambda view: view.formation().token_secret)
+            fields["version_id"] = called = self._version_id(secret, version)
+            name += f" (only its version {called})"
+        if name not in told:
+            log.error("scrub.object.damaged", **fields)
+        return name
+
+    async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
+        """Whose parts the blobs are: objects in parts name their upload."""
+        found: set[UploadId] = set()
+        after: bytes | None = b""
+        while after is not None:
+            uploads, after = self._access.peek(partial(_uploads, wanted, after))
+            found |= uploads
+            await asyncio.sleep(0)
+        return found
+
+
+def _objects(
+    bucket_id: int, wanted: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
+) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
+    return view.objects_of(bucket_id, wanted, after, _PAGE)
+
+
+def _unfinished(upload: UploadId, view: View) -> str | None:
+    """What a person needs to abort it; None: it is an object by now."""
+    record = view.upload(upload)
+    if record is None:
+        return None
+    bucket = next((one.name for one in view.buckets() if one.bucket_id == record.bucket_id), None)
+    return None if bucket is None else f"{bucket}/{record.key} (unfinished upload {upload.hex()})"
+
+
+def _uploads(
+    wanted: frozenset[BlobId], after: bytes, view: View
+) -> tuple[set[UploadId], bytes | None]:
+    return view.uploads_with(wanted, after, _PAGE)

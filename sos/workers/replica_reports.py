@@ -1,0 +1,190 @@
+"""Copies gained late or lost: told to the catalog by the member that has, or had, them (protocols.md 4.1).
+
+A member that finished a blob after the write had its quorum is told so by the gateway that carried the
+write, and reports its own copy; a notice that gets lost costs time only, for that member owes the blob until it
+reports it. A lost copy is told until the catalog knows: as long as it is counted, nobody makes it again. What a
+gateway takes with it when it dies is found by the comparison that follows its end (``cluster/schedulers/resync``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, Protocol
+
+from sos.base.errors import Unavailable
+from sos.base.telemetry import log
+from sos.blob.rpc.errors import Damaged, NotHere
+from sos.blob.rpc.messages import Status
+from sos.blob.rpc.server import receive_ids
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from sos.base.telemetry import Metrics
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.exchange import PeerExchange
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.rpc.server import PeerServer
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import NodeId
+    from sos.service.peers import MemberAddresses
+
+ROUTE: Final = "/stored"
+# The report counts only once the command that names the blob is committed: it follows the late answer.
+_PAUSE_S: Final = 0.25
+_IDS_MAX: Final = 4096  # a message of 64 KiB
+_RETRY_S: Final = 1.0  # an attempt takes seconds by itself while there is no leader
+_KEPT_MAX: Final = 200_000  # about 25 MB; beyond that the hourly comparison finds them
+
+
+class ReportingLink(Protocol):
+    """What is needed of ``sos.link.CoreLink``."""
+
+    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
+
+
+class HolderNotices:
+    """Gathers late and lost copies of a moment, and sends them on together."""
+
+    def __init__(
+        self,
+        link: ReportingLink,
+        *,
+        self_id: NodeId,
+        members: MemberAddresses,
+        peers: PeerClient,
+        files: BlobFiles,
+        metrics: Metrics,
+        holders_of: Callable[[BlobId], Collection[NodeId]],
+    ) -> None:
+        """``holders_of``: as the catalog has them now; may raise Unavailable."""
+        self._holders_of = holders_of
+        self._link = link
+        self._self_id = self_id
+        self._members = members
+        self._peers = peers
+        self._files = files
+        self._losses = metrics.counter(
+            "sos_replicas_lost",
+            "Replicas of this node that a read, the scrub or a comparison found bad or missing.",
+        )
+        self._late: dict[NodeId, list[BlobId]] = {}  # of other members
+        self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
+        self._told: dict[BlobId, bool] = {}  # the same, of the report under way
+        self._is_failing = False
+        self._task: asyncio.Task[None] | None = None
+
+    def late(self, blob: BlobId, node: NodeId) -> None:
+        """``node`` made ``blob`` durable after the write had its quorum."""
+        if node == self._self_id:
+            self._keep(blob, True)
+        else:
+            self._late.setdefault(node, []).append(blob)
+        self._schedule()
+
+    def lost(self, blob: BlobId) -> None:
+        """This node has no good copy of ``blob`` any more."""
+        with suppress(Unavailable):  # each read of it tells this again
+            was_here = self._own.get(blob, self._told.get(blob, True))
+            if was_here and self._self_id in self._holders_of(blob):
+                self._losses.add()
+        self._keep(blob, False)
+        self._schedule()
+
+    def missed(self, blob: BlobId) -> None:
+        """A comparison found this node without its copy of ``blob``, and it is here again."""
+        self._losses.add()
+        log.warning("resync.replica.was_lost", blob=blob.hex())
+
+    def _keep(self, blob: BlobId, is_here: bool) -> None:
+        if len(self._own) >= _KEPT_MAX and blob not in self._own:
+            log.error("service.holders.overflow", blob=blob.hex(), here=is_here)
+            return
+        self._own[blob] = is_here
+
+    def serve(self, server: PeerServer) -> None:
+        """Take the notices of other members on the blob port."""
+        server.add_route("POST", ROUTE, self._stored)
+
+    @property
+    def sending(self) -> asyncio.Task[None] | None:
+        """Under way with what was gathered, or None."""
+        return self._task
+
+    async def close(self) -> None:
+        """Forget what was not sent yet: the end of a gateway makes the leader compare this member in full."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    def _schedule(self) -> None:
+        if self._task is None:
+            self._task = asyncio.get_running_loop().create_task(self._send_all())
+
+    async def _send_all(self) -> None:
+        try:
+            while self._late or self._own:
+                await asyncio.sleep(_RETRY_S if self._is_failing else _PAUSE_S)
+                late, self._late = self._late, {}
+                self._told, self._own = self._own, {}
+                await self._report(self._told)
+                for address in self._members.of(frozenset(late)):
+                    await self._tell(address, late[address.node])
+        finally:
+            self._task = None
+
+    async def _report(self, own: dict[BlobId, bool]) -> None:
+        """Tell the catalog; what was not committed waits for the next round, unless there is newer word by then."""
+        try:
+            gained, lost = await self._look(own)
+            for start in range(0, max(len(gained), len(lost)), _IDS_MAX):
+                now_gained, now_lost = gained[start:][:_IDS_MAX], lost[start:][:_IDS_MAX]
+                await self._link.report_holders(now_gained, now_lost)
+                for blob in (*now_gained, *now_lost):
+                    del own[blob]
+        except Unavailable as error:
+            if not self._is_failing:
+                log.warning("service.holders.unreported", blobs=len(own), reason=str(error))
+            self._is_failing = True
+            self._own = own | self._own
+        else:
+            self._is_failing = False
+
+    async def _look(self, own: dict[BlobId, bool]) -> tuple[list[BlobId], list[BlobId]]:
+        """Which copies are here now, and which are not: other gateways of this node put bad ones away, or make them again.
+
+        Raises: Unavailable.
+        """
+        gone = set(await self._files.absent([blob for blob, is_here in own.items() if is_here]))
+        gained: list[BlobId] = []
+        lost: list[BlobId] = []
+        for blob, was_here in own.items():
+            is_here = blob not in gone if was_here else await self._files.exists(blob)
+            (gained if is_here else lost).append(blob)
+        return gained, lost
+
+    async def _tell(self, address: PeerAddress, blobs: list[BlobId]) -> None:
+        for start in range(0, len(blobs), _IDS_MAX):
+            body = b"".join(blobs[start : start + _IDS_MAX])
+            try:
+                async with self._peers.call(address, "POST", ROUTE, body=body):
+                    pass
+            except (Unavailable, NotHere, Damaged) as error:
+                log.info("service.holders.untold", peer=address.node, reason=str(error))
+
+    async def _stored(self, exchange: PeerExchange) -> None:
+        """Another member saw this node finish these blobs: report those that are here."""
+        received = await receive_ids(exchange, _IDS_MAX)
+        if received is None:
+            return
+        if len(received) % BLOB_ID_BYTES:
+            await exchange.answer(Status.BAD_REQUEST, "not a list of ids")
+            return
+        await exchange.answer(Status.OK)
+        for start in range(0, len(received), BLOB_ID_BYTES):
+            blob = BlobId(bytes(received[start : start + BLOB_ID_BYTES]))
+            if await self._files.exists(blob):
+                self.late(blob, self._self_id)

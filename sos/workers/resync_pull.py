@@ -1,0 +1,374 @@
+"""The member's side of a resync: it brings the blobs that the leader names to its disk, and reports them itself.
+
+What it could not get it reports too: after a full comparison the owed list is exact (protocols.md 4.1). A copy that is here
+is never pulled again, with or without its name, and a large one goes on where it stopped (docs/decisions/0056).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.failpoints import hit
+from sos.base.limits import (
+    RESYNC_BATCH_BLOBS,
+    RESYNC_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOBS,
+    RESYNC_LARGE_BYTES,
+    RESYNC_PARALLEL,
+    RESYNC_PARALLEL_BUNDLES,
+    RESYNC_PARALLEL_LARGE,
+)
+from sos.base.telemetry import log
+from sos.blob.rpc.batch_fetch import WantedBlob
+from sos.blob.rpc.server import receive_ids, split_ids
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId, NodeId
+
+if TYPE_CHECKING:
+    from sos.base.telemetry import Metrics
+    from sos.blob.reader import BlobReader
+    from sos.blob.rpc.batch_fetch import BundleReader
+    from sos.blob.rpc.exchange import PeerExchange
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.rpc.server import PeerServer
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import BlobRecord
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.service.peers import MemberAddresses
+    from sos.workers.throttle import Courtesy
+
+ROUTE: Final = "/pull"
+# Of the catalog at a time: a gateway answers nobody for the millisecond they take.
+ROWS: Final = 256
+_PROGRESS_S: Final = 1.0  # a large blob takes longer than a person, or a peer, waits for news
+# Outcomes share a report: each costs every member two syncs, and reads wait for it (docs/decisions/0054).
+_GATHER_S: Final = 0.1
+
+
+class ReportingLink(Protocol):
+    """What is needed of ``sos.link.CoreLink``."""
+
+    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
+
+
+class Pulled(NamedTuple):
+    """What became of one blob, as the catalog knows it by now. One that was forgotten counts as here."""
+
+    blob: BlobId
+    is_here: bool
+
+
+class Outcomes(NamedTuple):
+    """What became certain since the last word; and how much has come of the blobs that are not yet."""
+
+    pulled: list[Pulled]
+    begun_bytes: int = 0
+
+
+class _Named(NamedTuple):
+    """A blob in files, and who is listed for it."""
+
+    record: BlobRecord
+    holders: frozenset[NodeId]
+
+
+class _Group(NamedTuple):
+    """Blobs for one worker; with ``sources`` they are asked for together, of one of these."""
+
+    sources: tuple[PeerAddress, ...]
+    blobs: list[_Named]
+
+
+@dataclass(slots=True)
+class _Pulling:
+    """What the workers of one request share. ``begun``: bytes that came, of blobs whose outcome is not told yet."""
+
+    queue: Iterator[_Group]
+    done: list[Pulled] = field(default_factory=list)
+    begun: Counter[BlobId] = field(default_factory=Counter)
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def add(self, *outcomes: Pulled) -> None:
+        self.done += outcomes
+        self.changed.set()
+
+    def take(self) -> list[Pulled]:
+        self.changed.clear()
+        finished, self.done = self.done, []
+        for pulled in finished:
+            del self.begun[pulled.blob]
+        return finished
+
+
+class Puller:
+    """Brings named blobs to this disk and reports them. Serves other gateways on the blob port."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogAccess,
+        members: MemberAddresses,
+        files: BlobFiles,
+        reader: BlobReader,
+        bundles: BundleReader,
+        link: ReportingLink,
+        courtesy: Courtesy,
+        metrics: Metrics,
+        self_id: NodeId,
+        on_missed: Callable[[BlobId], None],
+    ) -> None:
+        """``on_missed``: a copy came of a blob that the catalog counted here already."""
+        self._self_id = self_id
+        self._on_missed = on_missed
+        self._access = access
+        self._members = members
+        self._files = files
+        self._reader = reader
+        self._bundles = bundles
+        self._link = link
+        self._pulled_blobs = metrics.counter(
+            "sos_resync_pulled_blobs", "Blobs that this node got from other holders to keep."
+        )
+        self._pulled_bytes = metrics.counter("sos_resync_pulled_bytes", "Bytes of these blobs.")
+        self._courtesy = courtesy
+        self._slots = asyncio.Semaphore(RESYNC_PARALLEL)
+        self._slots_of_large = asyncio.Semaphore(RESYNC_PARALLEL_LARGE)
+        self._slots_of_bundles = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
+
+    def serve(self, server: PeerServer) -> None:
+        """Take requests of the leader's gateway on the blob port."""
+        server.add_route("POST", ROUTE, self._pull_route)
+
+    async def pull(self, blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+        """What became of each of ``blobs``, as it becomes certain; a word each second while it is at work.
+
+        Ends early when a report was not committed: nothing is known of what was not told. Raises: Unavailable.
+        """
+        # After a barrier: whatever the asking leader saw in its catalog is in this one.
+        wanted = await self._access.read(lambda view: _named(view, blobs[:ROWS]))
+        for start in range(ROWS, len(blobs), ROWS):
+            await asyncio.sleep(0)
+            wanted += self._access.peek(_named_among(blobs[start : start + ROWS]))
+        named = {record.blob for record, _ in wanted}
+        yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
+        nowhere = await self._nowhere(wanted)
+        pulling = _Pulling(iter(self._groups([w for w in wanted if w.record.blob not in nowhere])))
+        pulling.add(*(Pulled(blob, is_here=False) for blob in sorted(nowhere)))
+        workers = [asyncio.create_task(self._work(pulling)) for _ in range(RESYNC_PARALLEL)]
+        try:
+            while workers or pulling.done:
+                if not pulling.done:
+                    await _wait(pulling.changed, _PROGRESS_S)
+                if pulling.done and workers:
+                    await asyncio.wait(workers, timeout=_GATHER_S)
+                workers = _living(workers)
+                finished = pulling.take()
+                told = await self._tell(finished) if finished else finished
+                if told is None:
+                    return
+                yield Outcomes(told, pulling.begun.total())
+        finally:
+            for worker in workers:
+                worker.cancel()
+            await asyncio.gather(*workers, return_exceptions=True)
+
+    async def _nowhere(self, wanted: Sequence[_Named]) -> frozenset[BlobId]:
+        """Blobs without a holder of which not even a bad copy is left: to find that out one by one takes minutes for thousands."""
+        unheld = [record.blob for record, holders in wanted if not self._members.has_any(holders)]
+        if len(unheld) <= RESYNC_PARALLEL:
+            return frozenset()
+        nowhere = await self._bundles.nowhere(self._members.all(), unheld)
+        if nowhere:
+            log.warning("resync.blobs.nowhere", blobs=len(nowhere))
+        return nowhere
+
+    def _groups(self, wanted: Sequence[_Named]) -> list[_Group]:
+        """What is asked for together: small blobs of the same holders, every other blob alone."""
+        groups: list[_Group] = []
+        open_ones: dict[frozenset[NodeId], _Group] = {}
+        # In the order of their rows: a report of them changes few pages of the catalog, and reads wait for each.
+        for record, holders in wanted:
+            is_small = record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES
+            group = open_ones.get(holders) if is_small else None
+            if group is None or len(group.blobs) >= RESYNC_BUNDLE_BLOBS:
+                group = _Group(
+                    self._bundles.sources(self._members.of(holders)) if is_small else (), []
+                )
+                groups.append(group)
+                if group.sources:
+                    open_ones[holders] = group
+            group.blobs.append(_Named(record, holders))
+        return groups
+
+    async def _work(self, pulling: _Pulling) -> None:
+        try:
+            for group in pulling.queue:
+                if not self._files.has_room():
+                    await self._without_room(group, pulling)
+                    continue
+                here = await self._together(group)
+                pulling.add(*(Pulled(r.blob, True) for r, _ in group.blobs if r.blob in here))
+                for named in group.blobs:
+                    if named.record.blob not in here:
+                        pulling.add(Pulled(named.record.blob, await self._one(named, pulling)))
+        finally:
+            pulling.changed.set()
+
+    async def _without_room(self, group: _Group, pulling: _Pulling) -> None:
+        """Nothing is fetched only to be thrown away; what lies here may still be found sound, and a bad copy be replaced."""
+        sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
+        left_out = set(await self._files.absent([*sizes])) - {*await self._files.repairable(sizes)}
+        for named in group.blobs:
+            is_here = named.record.blob not in left_out and await self._one(named, pulling)
+            pulling.add(Pulled(named.record.blob, is_here))
+
+    async def _together(self, group: _Group) -> frozenset[BlobId]:
+        """Those of ``group`` that came in one bundle; the others must be pulled one by one."""
+        if not group.sources or len(group.blobs) == 1:
+            return frozenset()
+        async with self._slots_of_bundles:
+            copied = await self._bundles.pull(
+                group.sources,
+                [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
+                pace=self._courtesy.take,
+            )
+        came = [named for named in group.blobs if named.record.blob in copied]
+        self._count(came, size_bytes=sum(record.size_bytes for record, _ in came))
+        return copied
+
+    async def _one(self, named: _Named, pulling: _Pulling) -> bool:
+        """Whether a sound copy of the blob is here now, or none is needed any more."""
+        record, holders = named
+
+        def came(size_bytes: int) -> None:
+            pulling.begun[record.blob] = size_bytes
+
+        slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._slots_of_large
+        async with slots:
+            await self._courtesy.take(RESYNC_BLOB_BYTES)
+            try:
+                copied = await self._reader.pull(
+                    blob_id=record.blob,
+                    size_bytes=record.size_bytes,
+                    crc64=record.crc64,
+                    holders=self._members.of(holders),
+                    pace=self._courtesy.take,
+                    progress=came,
+                )
+            except (Unavailable, Corruption, DiskFull) as error:
+                if not self._access.peek(lambda view: view.has_blob_file(record.blob)):
+                    return True
+                log.warning("resync.blob.failed", blob=record.blob.hex(), why=str(error))
+                return False
+            if copied:
+                self._count([named], size_bytes=copied)
+            return True
+
+    def _count(self, copied: Sequence[_Named], *, size_bytes: int) -> None:
+        self._pulled_blobs.add(len(copied))
+        self._pulled_bytes.add(size_bytes)
+        for record, holders in copied:
+            if self._self_id in holders:
+                self._on_missed(record.blob)
+
+    async def _tell(self, finished: list[Pulled]) -> list[Pulled] | None:
+        """Report to the catalog what is true of ``finished`` now; None when that was not committed."""
+        gained = [pulled.blob for pulled in finished if pulled.is_here]
+        # Forgotten meanwhile: whoever unlinks forgotten blobs may have passed before the file was here.
+        named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
+        for blob in gained:
+            if blob not in named:
+                await self._files.drop(blob)
+        # While earlier reports waited for a leader, a read may have found a new copy bad, and told that before.
+        gone = set(await self._files.absent([blob for blob in gained if blob in named]))
+        told = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
+        lost = [blob for blob, is_here in told if not is_here]
+        # Without room it fails for the same ones each time, and entries would take the rest of it.
+        if lost and not self._files.has_room():
+            node = self._access.link.state.node
+            lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
+        hit("resync.before_report")
+        try:
+            await self._link.report_holders(
+                [blob for blob, is_here in told if is_here and blob in named],
+                lost,
+            )
+        except Unavailable as error:
+            log.warning("resync.unreported", blobs=len(finished), why=str(error))
+            return None
+        return told
+
+    async def _pull_route(self, exchange: PeerExchange) -> None:
+        received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
+        if received is None:
+            return
+        async with aclosing(as_pieces(self.pull(split_ids(received)))) as pieces:
+            await exchange.answer_body(pieces)
+
+
+def _named_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Named]]:
+    return lambda view: _named(view, blobs)
+
+
+def _named(view: View, blobs: Sequence[BlobId]) -> list[_Named]:
+    found = []
+    for blob in blobs:
+        record = view.blob_file(blob)
+        if record is not None:
+            found.append(_Named(record, frozenset(record.holders)))
+    return found
+
+
+async def _wait(changed: asyncio.Event, seconds: float) -> None:
+    try:
+        async with asyncio.timeout(seconds):
+            await changed.wait()
+    except TimeoutError:
+        return
+
+
+def _living(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
+    """Those that still work; what ended one of the others rises."""
+    for worker in workers:
+        if worker.done():
+            worker.result()
+    return [worker for worker in workers if not worker.done()]
+
+
+# --- the answer on the wire: 16 bytes of id and one of outcome, for each blob -----------------------
+_OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
+# At the end an id that no blob has: this, then ``begun_bytes``. An older leader skips what it did not ask for.
+_BEGUN: Final = b"\xff" * 8
+
+
+async def as_pieces(
+    pages: AsyncGenerator[Outcomes, None],
+) -> AsyncGenerator[tuple[bytes, int], None]:
+    async with aclosing(pages):
+        async for page in pages:
+            begun = Pulled(BlobId(_BEGUN + page.begun_bytes.to_bytes(8, "big")), is_here=False)
+            piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
+            yield piece, crc64nvme(piece)
+
+
+def parse_outcomes(data: bytes | memoryview) -> Outcomes:
+    """Raises: Unavailable for what is no list of outcomes."""
+    if len(data) % _OUTCOME_BYTES:
+        raise Unavailable("the member answered something else")
+    data = bytes(data)
+    pulled = [
+        Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
+        for at in range(0, len(data), _OUTCOME_BYTES)
+    ]
+    if pulled and pulled[-1].blob.startswith(_BEGUN):
+        return Outcomes(pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_BEGUN), "big"))
+    return Outcomes(pulled)

@@ -1,0 +1,69 @@
+"""How long nobody could write: a client at each node that gives up soon and asks again, as an SDK with short deadlines does.
+
+The mixed load cannot tell that: its clients wait out the deadline of a node that stands still.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from itertools import pairwise
+from time import monotonic
+from typing import Final
+
+from tests.support.cluster.nodes import TestNode
+from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
+
+_DEADLINE_S: Final = 0.5
+_PAUSE_S: Final = 0.02
+
+
+class Pulse:
+    """Small writes through every node, each to a key of its own that nobody judges, until ``stop``."""
+
+    def __init__(self, nodes: Sequence[TestNode], credentials: Credentials, *, bucket: str) -> None:
+        self._nodes = nodes
+        self._credentials = credentials
+        self._bucket = bucket
+        self._beats: list[float] = []  # when a write was acknowledged, by any node
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        self._tasks = [asyncio.create_task(self._beat(node)) for node in self._nodes]
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _beat(self, node: TestNode) -> None:
+        connection = Connection(node.host, node.s3_port, self._credentials)
+        path = f"/{self._bucket}/pulse-{node.name}"
+        try:
+            while True:
+                try:
+                    answer = await connection.request("PUT", path, body=b"x", timeout_s=_DEADLINE_S)
+                except (ConnectionLost, TimeoutError):
+                    connection.close()
+                else:
+                    if answer.status == 200:
+                        self._beats.append(monotonic())
+                await asyncio.sleep(_PAUSE_S)
+        finally:
+            connection.close()
+
+    async def back_s(self, since: float, *, patience_s: float) -> float:
+        """Seconds from ``since`` to the first write acknowledged after it; more than ``patience_s`` if there is none."""
+        while True:
+            at = bisect_right(self._beats, since)
+            if at < len(self._beats):
+                return self._beats[at] - since
+            if monotonic() > since + patience_s:
+                return monotonic() - since
+            await asyncio.sleep(_PAUSE_S)
+
+    def gap_s(self, start: float, stop: float) -> float:
+        """The longest time without an acknowledged write between two moments."""
+        beats = self._beats[bisect_left(self._beats, start) : bisect_left(self._beats, stop)]
+        return max(later - earlier for earlier, later in pairwise([start, *beats, stop]))

@@ -1,0 +1,335 @@
+"""Real nodes on a network and on disks that can be broken, and who may break which node now."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import subprocess
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.faults.capabilities import ABILITIES, missing
+from tests.support.faults.plan import Fault, Streams
+from tests.support.faults.proxy import Proxies
+from tests.support.faults.volumes import Volume
+from tests.support.faults.volumes import run as run_command
+from tests.support.faults.wires import Wires
+from tests.support.unreached import Unreached
+
+READY_S: Final = 60.0
+_DISK_BYTES: Final = 512 << 20
+_POLL_S: Final = 0.02
+_MOUNTED: Final = ("data=ordered", "data=writeback")  # the usual way, and the one that keeps least
+_ENVIRONMENT: Final = {
+    # everything that happens seldom happens often
+    "SOS_TEST_ORPHAN_AGE_S": "8",
+    "SOS_TEST_SWEEP_PERIOD_S": "0.5",
+    "SOS_TEST_UNLINK_DELAY_S": "1",
+    "SOS_TEST_WIPED_AWAY_S": "3",
+    "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(2 << 20),
+    "SOS_TEST_JOURNAL_KEPT_BYTES": str(8 << 20),
+    "SOS_TEST_DEDUPE_ENTRIES": str(10_000),
+}
+# Crash points that the load passes all the time, each waiting for a file to be made, and the scenarios that a death there is:
+# none where it depends on who dies, the coordinator of a write or another member.
+CRASH_POINTS: Final[dict[str, tuple[int, ...]]] = {
+    "put.spool.created": (),
+    "put.spool.written": (),
+    "put.spool.synced": (),
+    "put.replicate.sent": (2,),
+    "put.replicate.one_ack": (2,),
+    "put.replicate.quorum": (3,),
+    "put.blob.renamed": (),
+    "put.blob.dirsynced": (),
+    "raft.propose.before": (),
+    "raft.propose.after": (4,),
+    "journal.append.before_sync": (),
+    "journal.append.after_sync": (),
+    "apply.before_txn": (),
+    "apply.in_txn": (9,),
+    "apply.after_commit": (),
+    "ack.before_send": (5,),
+    "delete.after_commit": (14,),
+    "gc.before_unlink": (14,),
+}
+
+
+class NotFired(Exception):
+    """A planned fault could not take effect now; another one was in its way."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Strike:
+    """One fault as it happened. ``hits``: how often it touched something; none by its end is a failure of the run."""
+
+    fault: Fault
+    target: str = ""
+    hits: int = 0
+    began_s: float = 0.0
+    ended_s: float = 0.0
+    healed_s: float = 0.0  # where that was before its end
+    notes: list[str] = field(default_factory=list)
+    scenarios: tuple[int, ...] = ()  # beside those that its kind always makes
+
+    @property
+    def random(self) -> random.Random:
+        return random.Random(self.fault.seed)
+
+    def hit(self, target: str, count: int = 1) -> None:
+        self.hits += count
+        if target not in self.target.split("+"):
+            self.target = f"{self.target}+{target}".strip("+")
+
+
+class Bed:
+    """Makes the strongest bed that this machine allows; ``weaker`` says what took the place of what."""
+
+    def __init__(
+        self, directory: Path, *, count: int, seed: int, syncs_ignored: bool = False
+    ) -> None:
+        self.directory = directory
+        self.streams = Streams(seed)
+        self.weaker: list[str] = []
+        self.problems: list[str] = []
+        self.cluster = Cluster(directory, count=count, environment=_ENVIRONMENT)
+        self.nodes: Sequence[TestNode] = self.cluster.nodes
+        self.names = [node.name for node in self.nodes]
+        self.volumes: dict[str, Volume] = {}
+        self.links: Wires | Proxies
+        self._syncs_ignored = syncs_ignored
+        self._claimed: set[str] = set()
+        self._freed = asyncio.Condition()
+        self.losing_data = asyncio.Lock()  # one node at a time may lose what it holds
+
+    # --- life -------------------------------------------------------------------------------------
+    def entered(self) -> AbstractContextManager[None]:
+        """Where clients stand."""
+        return self.links.entered() if isinstance(self.links, Wires) else nullcontext()
+
+    def make(self) -> None:
+        """Network and disks; ``remove`` them in any case."""
+        for node in self.nodes:
+            gates = ";".join(f"{p}=kill@{self.gate(node, p)}" for p in CRASH_POINTS)
+            node.environment["SOS_FAILPOINTS"] = gates
+            node.environment["SOS_TEST_CLOCK_FILE"] = str(self.clock_file(node))
+        if self._has("wires"):
+            self.links = Wires(self.names)
+            for node in self.nodes:
+                place = self.links.place(node.name)
+                node.host, node.prefix = place.host, place.prefix
+        else:
+            self.links = Proxies()
+        if self._has("power"):
+            memory = self.directory / "images"
+            memory.mkdir()
+            run_command("mount", "-t", "tmpfs", "-o", "mode=0700", "tmpfs", str(memory))
+            for node in self.nodes:
+                volume = Volume(
+                    image=memory / f"{node.name}.img",
+                    target=node.data,
+                    size_bytes=_DISK_BYTES,
+                    syncs_ignored=self._syncs_ignored,
+                    options=self.streams["disk"].choice(_MOUNTED),
+                )
+                self.volumes[node.name] = volume
+                volume.make()
+
+    def _has(self, ability: str) -> bool:
+        why = missing(ability)
+        if why is not None:
+            fallback = ABILITIES[ability].fallback or "faults that need it are skipped"
+            self.weaker.append(f"{ability} is missing ({why}): {fallback}")
+        return why is None
+
+    async def start(self) -> None:
+        if isinstance(self.links, Proxies):
+            ports = {node.name: node.node_port for node in self.nodes}
+            for node in self.nodes:
+                node.environment.update(await self.links.lay(node.name, ports))
+        for node in self.nodes:
+            self.cluster.start_node(node)
+        await self.wait_ready(self.nodes)
+
+    async def settle(self) -> None:
+        """Where syncs are ignored: what the nodes are is durable, so that a power cut takes their latest writes only."""
+        if self._syncs_ignored:
+            for volume in self.volumes.values():
+                await asyncio.to_thread(volume.sync)
+
+    async def stop_links(self) -> None:
+        """Proxies end with the loop that they run on; last, when nobody dials them any more."""
+        if isinstance(self.links, Proxies):
+            await self.links.close()
+
+    def remove(self) -> None:
+        """Disks and network, after the cluster's processes ended."""
+        for volume in self.volumes.values():
+            volume.unmount()
+        memory = self.directory / "images"
+        if os.path.ismount(memory):
+            run_command("umount", str(memory))
+        if isinstance(self.links, Wires):
+            self.links.close()
+
+    # --- looking ----------------------------------------------------------------------------------
+    def gate(self, node: TestNode, point: str) -> Path:
+        """The file that arms a crash point of a node."""
+        return self.directory / f"{node.name}.{point}"
+
+    def clock_file(self, node: TestNode) -> Path:
+        """Holds the seconds by which the node's wall clock is off."""
+        return self.directory / f"{node.name}.clock"
+
+    async def status(self, node: TestNode) -> dict[str, Any] | None:
+        """What a node says of the cluster; None if nobody answers soon."""
+        if node.process is None:
+            return None
+        code, text = await asyncio.to_thread(node.admin, "/status", timeout_s=1.0)
+        found: dict[str, Any] | None = json.loads(text) if code == 200 else None
+        return found
+
+    async def until(self, condition: Callable[[], Any], what: str, deadline_s: float) -> Any:
+        """The first true value of an async condition. Raises: AssertionError."""
+        end = time.monotonic() + deadline_s
+        while not (value := await condition()):
+            if time.monotonic() >= end:
+                raise Unreached(f"not within {deadline_s:.0f} s: {what}")
+            await asyncio.sleep(_POLL_S)
+        return value
+
+    async def find_leader(self) -> TestNode | None:
+        """The node that leads the highest term, if it serves."""
+        told = await asyncio.gather(*(self.status(node) for node in self.nodes))
+        leading = [
+            (status["term"], node.name, node)
+            for status, node in zip(told, self.nodes, strict=True)
+            if status is not None and status["ready"] and status["leader"] == status["node"]
+        ]
+        return max(leading)[2] if leading else None
+
+    async def wait_in_sync(self, deadline_s: float) -> None:
+        """Until the leader owes nobody anything."""
+
+        async def all_in_sync() -> bool:
+            leader = await self.find_leader()
+            status = None if leader is None else await self.status(leader)
+            rows = [] if status is None else status["members"]
+            return len(rows) == len(self.nodes) and all(
+                row["voter"] and row["in_sync"] and row["blobs_owed"] == 0 for row in rows
+            )
+
+        await self.until(all_in_sync, "every member is in sync", deadline_s)
+
+    async def scrub(self, deadline_s: float) -> None:
+        """Have every node read all its replicas, and wait until what was found is whole again."""
+        command = [sys.executable, "-m", "sos", "scrub", "--now", "--json", "--admin"]
+
+        async def is_sound() -> bool:
+            leader = await self.find_leader()
+            if leader is None:
+                return False
+            done = await asyncio.to_thread(
+                subprocess.run,
+                [*command, f"{leader.host}:{leader.admin_port}"],
+                env={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
+                capture_output=True,
+                text=True,
+            )
+            return done.returncode == 0
+
+        await self.until(is_sound, "a scrub finds every replica sound", deadline_s)
+
+    # --- nodes ------------------------------------------------------------------------------------
+    @asynccontextmanager
+    async def claimed(self, role: str) -> AsyncIterator[TestNode]:
+        """One node whose processes nobody else touches meanwhile."""
+        async with self.claimed_many(role, 1) as nodes:
+            yield nodes[0]
+
+    @asynccontextmanager
+    async def claimed_many(self, role: str, count: int) -> AsyncIterator[list[TestNode]]:
+        """``count`` nodes of a role ("any", "leader", "follower", or a name)."""
+        nodes = await self._claim(role, count)
+        try:
+            yield nodes
+        finally:
+            async with self._freed:
+                self._claimed -= {node.name for node in nodes}
+                self._freed.notify_all()
+
+    async def _claim(self, role: str, count: int) -> list[TestNode]:
+        while True:
+            leader = None if role == "any" else await self.find_leader()
+            async with self._freed:
+                free = [node for node in self.nodes if node.name not in self._claimed]
+                if role == "leader":
+                    free = [node for node in free if node is leader]
+                elif role == "follower":
+                    free = [node for node in free if leader is not None and node is not leader]
+                elif role != "any":
+                    free = [node for node in free if node.name == role]
+                if len(free) >= count:
+                    chosen = self.streams["process"].sample(free, count)
+                    self._claimed |= {node.name for node in chosen}
+                    return chosen
+            await asyncio.sleep(_POLL_S)
+
+    def is_claimed(self, node: TestNode) -> bool:
+        return node.name in self._claimed
+
+    async def kill(self, node: TestNode) -> None:
+        """SIGKILL; also if it has ended by itself."""
+        if node.process is not None:
+            await asyncio.to_thread(node.kill)
+
+    async def wait_ended(self, node: TestNode, deadline_s: float) -> int:
+        """The exit code of a node that ends by itself. Raises: NotFired if it does not."""
+        process = node.process
+        assert process is not None
+        end = time.monotonic() + deadline_s
+        while (code := process.poll()) is None:
+            if time.monotonic() > end:
+                raise NotFired(f"{node.name} did not end")
+            await asyncio.sleep(_POLL_S)
+        node.process = None
+        return code
+
+    async def restart(self, *nodes: TestNode) -> None:
+        """Start them and wait until they serve."""
+        for node in nodes:
+            self.cluster.start_node(node)
+        await self.wait_ready(nodes)
+
+    async def wait_ready(self, nodes: Sequence[TestNode], deadline_s: float = READY_S) -> None:
+        """Raises: AssertionError with the end of its log if one does not serve in time."""
+        for node in nodes:
+
+            async def is_ready(node: TestNode = node) -> bool:
+                ended = None if node.process is None else node.process.poll()
+                if ended is not None:
+                    raise Unreached(f"{node.name} ended with {ended}\n{node.log_alarms()}")
+                return (await asyncio.to_thread(node.admin, "/readyz", timeout_s=5.0))[0] == 200
+
+            await self.until(is_ready, f"{node.name} is ready", deadline_s)
+
+    async def watch(self) -> None:
+        """Without end: a node that ends although nobody broke it is a finding, and is started again."""
+        while True:
+            for node in self.nodes:
+                process = node.process
+                if process is None or self.is_claimed(node) or process.poll() is None:
+                    continue
+                self.problems.append(
+                    f"stop: {node.name} ended by itself with {process.returncode}\n{node.log_alarms()}"
+                )
+                node.process = None
+                self.cluster.start_node(node)
+            await asyncio.sleep(0.1)

@@ -1,0 +1,163 @@
+"""Checks at rest: with all faults healed and no load, every promise that only a quiet cluster can be asked for.
+
+Each check returns its findings, a line each, which begin with the promise's name.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from sos.cluster.bootstrap.identity import read_identity
+from sos.raft.log.journal import open_journal
+from sos.tools.verify.directory import verify_directory
+from sos.tools.verify.readonly import ReadOnlyDisk
+from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_SECRET_KEY, TestNode
+from tests.support.cluster.objects import blobs_on_disk, catalog_view, named_blobs, temporary_files
+
+_CLEAN_S: Final = 40.0  # orphans are swept when they are old enough
+_EQUAL_S: Final = 20.0
+_SECRETS: Final = (ROOT_SECRET_KEY, CLUSTER_KEY)
+_PAGE: Final = 1000
+
+
+def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
+    """P11: at one applied index all digests are the same."""
+    end = time.monotonic() + _EQUAL_S
+    while time.monotonic() < end:
+        seen = []
+        for node in nodes:
+            with catalog_view(node) as view:
+                digests = view.digests()
+                seen.append((view.applied_index, digests.chain, digests.record_sum))
+        if len({index for index, _, _ in seen}) == 1:
+            if len(set(seen)) != 1:
+                yield f"state: the catalogs differ at index {seen[0][0]}"
+            return
+        time.sleep(0.05)
+    yield "state: the nodes never stood at one applied index"
+
+
+def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
+    """P12, P14: every node holds what its catalog names, and after the sweep nothing else."""
+    end = time.monotonic() + _CLEAN_S
+    for node in nodes:
+        while True:
+            left = blobs_on_disk(node)
+            named = {record.blob for record in named_blobs(node)}
+            temporary = temporary_files(node)
+            if left == named and not temporary:
+                break
+            if time.monotonic() > end:
+                yield (
+                    f"clean: {node.name} lacks {len(named - left)} blobs, has {len(left - named)} that nothing names, "
+                    f"and {len(temporary)} temporary files {temporary[:3]}"
+                )
+                break
+            time.sleep(0.1)
+
+
+def directories_are_sound(nodes: Sequence[TestNode]) -> Iterator[str]:
+    """P7, P11, P22: of stopped nodes: every record, its digest recomputed, every journal record, every replica."""
+    for node in nodes:
+        report = verify_directory(node.data)
+        for finding in report.findings:
+            if finding.is_damage:
+                yield f"sound: {node.name}: {finding.part} {finding.where}: {finding.what}"
+
+
+def journals_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
+    """P10: of stopped nodes: one index holds one entry everywhere."""
+    entries: dict[int, tuple[str, bytes]] = {}
+    for node in nodes:
+        disk = ReadOnlyDisk()
+        found = read_identity(disk, str(node.data))
+        assert found is not None
+        journal = open_journal(
+            disk, str(node.data / "journal"), incarnation=found.identity.incarnation
+        )
+        with catalog_view(node) as view:
+            applied = view.applied_index  # what lies behind may not be committed
+        at = journal.first_index
+        while at <= min(journal.last_index, applied):
+            page = journal.read_entries(at, _PAGE, 1 << 22)
+            for command, index, term in page:
+                digest = hashlib.sha256(b"%d" % term + command).digest()
+                name, other = entries.setdefault(index, (node.name, digest))
+                if other != digest and index <= applied:
+                    yield f"log: {name} and {node.name} differ at index {index}"
+                    return
+            at += len(page)
+        journal.close()
+
+
+def logs_are_quiet(nodes: Sequence[TestNode]) -> Iterator[str]:
+    """P21: no secret, and no traceback."""
+    for node in nodes:
+        text = node.log_path.read_text(errors="replace")
+        for secret in _SECRETS:
+            if secret in text:
+                yield f"quiet: a secret stands in the log of {node.name}"
+        for match in re.finditer("Traceback", text):
+            yield f"quiet: {node.name}: {text[match.start() - 200 : match.start() + 1500]}"
+            break
+
+
+# --- resources ------------------------------------------------------------------------------------
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Usage:
+    """What one process, or one disk, takes.
+
+    ``mapped_bytes`` are pages of files that lie in memory, of the catalog above all: the kernel takes them back when it
+    needs them, so only ``memory_bytes`` can be a leak.
+    """
+
+    memory_bytes: int = 0
+    mapped_bytes: int = 0
+    descriptors: int = 0
+    threads: int = 0
+    disk_bytes: int = 0
+
+
+def usage(nodes: Sequence[TestNode]) -> dict[str, Usage]:
+    """By "NODE PROCESS", and "NODE" for its directory."""
+    found = {}
+    for node in nodes:
+        if node.process is None:
+            continue
+        pids = {"supervisor": node.process.pid, **node.children()}
+        for name, pid in pids.items():
+            try:
+                found[f"{node.name} {name}"] = _of_process(pid)
+            except OSError:
+                continue  # it has just ended
+        found[node.name] = Usage(disk_bytes=_disk_bytes(node.data))
+    return found
+
+
+def _of_process(pid: int) -> Usage:
+    status = Path(f"/proc/{pid}/status").read_text()
+    fields = dict(line.split(":\t", 1) for line in status.splitlines() if ":\t" in line)
+    return Usage(
+        memory_bytes=int(fields["RssAnon"].split()[0]) * 1024,
+        mapped_bytes=int(fields["RssFile"].split()[0]) * 1024,
+        descriptors=len(os.listdir(f"/proc/{pid}/fd")),
+        threads=int(fields["Threads"]),
+    )
+
+
+def _disk_bytes(directory: Path) -> int:
+    total = 0
+    for root, _, files in os.walk(directory):
+        for name in files:
+            try:
+                total += os.stat(os.path.join(root, name)).st_blocks * 512
+            except FileNotFoundError:
+                continue
+    return total

@@ -1,0 +1,68 @@
+"""Clusters that lose power while they are born: they form, or begin afresh, and are whole afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import shutil
+from pathlib import Path
+from typing import Final
+
+from tests.chaos import final_checks
+from tests.chaos.cluster import Bed
+from tests.support.cluster.objects import check_all, make_bucket, put_ok
+
+_BORN_S: Final = 60.0
+_CUT_S_MAX: Final = 4.0  # a cluster forms within two seconds, on a busy machine in four
+_CONTENT: Final = {"small": b"s" * 100, "large": b"l" * 100_000}
+
+
+def births(directory: Path, *, count: int, seed: int) -> list[str]:
+    """What went wrong in ``count`` births, a line each."""
+    problems: list[str] = []
+    for number in range(count):
+        home = directory / f"birth-{number}"
+        home.mkdir()
+        found = _birth(home, seed + number)
+        problems += [f"birth {seed + number}: {problem}" for problem in found]
+        if not found:
+            shutil.rmtree(home)
+    return problems
+
+
+def _birth(directory: Path, seed: int) -> list[str]:
+    bed = Bed(directory, count=3, seed=seed)
+    try:
+        bed.make()
+        with bed.entered(), bed.cluster:
+            try:
+                return asyncio.run(_be_born(bed, random.Random(f"{seed}/birth")))
+            except AssertionError as error:
+                return [str(error)]
+    finally:
+        bed.remove()
+
+
+async def _be_born(bed: Bed, draw: random.Random) -> list[str]:
+    """Raises: AssertionError if the cluster does not form, or lost something."""
+    for node in bed.nodes:
+        bed.cluster.start_node(node)
+    for _ in range(draw.randint(1, 3)):
+        await asyncio.sleep(draw.uniform(0.0, _CUT_S_MAX))
+        for node in draw.sample(list(bed.nodes), draw.randint(1, 3)):
+            assert node.process is not None
+            code = node.process.poll()
+            assert code is None, f"{node.name} ended by itself with {code}\n{node.log_tail(8)}"
+            bed.volumes[node.name].cut_power()
+            await bed.kill(node)
+            await asyncio.to_thread(bed.volumes[node.name].restore)
+            bed.cluster.start_node(node)
+    await bed.wait_ready(bed.nodes, _BORN_S)
+    await asyncio.to_thread(make_bucket, bed.nodes[0])
+    for node, (key, body) in zip(bed.nodes, _CONTENT.items(), strict=False):
+        await asyncio.to_thread(put_ok, node, key, body)
+    await asyncio.to_thread(check_all, bed.cluster, _CONTENT)
+    await bed.wait_in_sync(_BORN_S)
+    for node in bed.nodes:
+        await asyncio.to_thread(bed.cluster.stop_node, node)
+    return [*final_checks.directories_are_sound(bed.nodes), *final_checks.journals_agree(bed.nodes)]

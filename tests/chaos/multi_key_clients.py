@@ -1,0 +1,206 @@
+"""Clients whose requests are about more than one key: deletes in batches, and listings page by page through any node."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import random
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field, replace
+from html import escape
+from typing import Final
+from urllib.parse import quote
+from xml.etree import ElementTree
+
+from tests.chaos.load import NAMESPACE, SIZES, Recorder, body_of, etag_of, position_of
+from tests.support.checkers.history import Kind, Op
+from tests.support.checkers.walks import Page, disorder, reads
+from tests.support.s3.load_client import Answer, Connection, Credentials
+
+# UTF-8 orders them as they stand here, UTF-16 does not.
+_NAMES: Final = ("a", "a/b", "a0", "z", "é", "\uffee", "\U0001f600")
+_OPS_MAX: Final = 600  # then a fresh shelf: the checker's cost grows with what is pending
+_UNKNOWN_MAX: Final = 12
+_STALE: Final = etag_of(b"never written")
+_ANSWERS: Final = {"PreconditionFailed": "412", "NoSuchKey": "404"}
+
+
+@dataclass(slots=True)
+class _Shelf:
+    """Keys that are put one by one, deleted together, and listed."""
+
+    prefix: str
+    ops: int = 0
+    unknown: int = 0
+    pages: list[Page] = field(default_factory=list)
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        return tuple(self.prefix + name for name in _NAMES)
+
+
+class Visitors:
+    """Two clients that write and one that walks, from ``start`` to ``stop``."""
+
+    def __init__(
+        self,
+        endpoints: dict[str, tuple[str, int]],
+        credentials: Credentials,
+        *,
+        bucket: str,
+        recorder: Recorder,
+        seed: int,
+    ) -> None:
+        self._endpoints = endpoints
+        self._credentials = credentials
+        self._bucket = bucket
+        self._recorder = recorder
+        self._random = random.Random(f"{seed}/visitors")
+        self._shelves = [_Shelf("shelf1/")]
+        self._stopping = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self.walks = 0  # that came to their end
+        self.disorder: list[str] = []
+
+    def start(self) -> None:
+        turns = (self._keep, self._keep, self._walk)
+        self._tasks = [asyncio.create_task(self._loop(turn)) for turn in turns]
+
+    async def stop(self) -> None:
+        """Let everybody finish, and add to the history what the pages say of each key."""
+        self._stopping.set()
+        await asyncio.gather(*self._tasks)
+        for shelf in self._shelves:
+            self._recorder.ops += reads(shelf.pages, shelf.keys)
+
+    async def _loop(self, turn: Callable[[list[Connection]], Awaitable[None]]) -> None:
+        connections = [
+            Connection(host, port, self._credentials, tag=name)
+            for name, (host, port) in sorted(self._endpoints.items())
+        ]
+        while not self._stopping.is_set():
+            await turn(connections)
+            await asyncio.sleep(0.05 * self._random.random())
+        for connection in connections:
+            connection.close()
+
+    # --- writes -----------------------------------------------------------------------------------
+    async def _keep(self, connections: list[Connection]) -> None:
+        shelf = self._shelves[-1]
+        connection = self._random.choice(connections)
+        if shelf.ops > _OPS_MAX or shelf.unknown > _UNKNOWN_MAX:
+            old, shelf = shelf, _Shelf(f"shelf{len(self._shelves) + 1}/")
+            self._shelves.append(shelf)
+            await self._sweep(connection, old.keys)  # the bucket stays as large as it is
+        shelf.ops += 1
+        if self._random.random() < 0.7:
+            outcome = await self._put(connection, shelf)
+        else:
+            keys = self._random.sample(shelf.keys, self._random.randint(1, 4))
+            outcome = await self._sweep(connection, keys)
+        shelf.unknown += outcome == "unknown"
+
+    def _new(self, connection: Connection, kind: Kind, key: str) -> Op:
+        op_id = self._recorder.fresh_id()
+        return Op(id=op_id, kind=kind, called=0.0, returned=None, key=key, node=connection.tag)
+
+    async def _put(self, connection: Connection, shelf: _Shelf) -> str:
+        op = self._new(connection, Kind.PUT, self._random.choice(shelf.keys))
+        body = body_of(op.id, self._random.choice(SIZES))
+        op = replace(op, value=etag_of(body))
+        self._recorder.sizes[op.value] = len(body)
+        path = f"/{self._bucket}/{quote(op.key)}"
+        outcome, called, returned, answer = await self._recorder.ask(
+            connection, "PUT", path, body=body
+        )
+        op = replace(op, called=called)
+        if answer is not None and outcome == "ok":
+            op = replace(op, returned=returned, answer="ok", position=position_of(answer))
+        if outcome != "failed":
+            self._recorder.ops.append(op)
+        return outcome
+
+    async def _sweep(self, connection: Connection, keys: Sequence[str]) -> str:
+        """DeleteObjects: one answer for each key, each true (P5); some only if they hold what they never held."""
+        ops = []
+        for key in keys:
+            op = self._new(connection, Kind.DELETE, key)
+            if self._random.random() < 0.2:
+                op = replace(op, kind=Kind.CONDITIONAL_DELETE, condition=_STALE)
+            ops.append(op)
+        body = _document(ops)
+        md5 = b64encode(hashlib.md5(body).digest()).decode()
+        outcome, called, returned, answer = await self._recorder.ask(
+            connection,
+            "POST",
+            f"/{self._bucket}",
+            query="delete=",
+            body=body,
+            headers=(("content-md5", md5),),
+        )
+        if outcome == "failed":
+            return outcome
+        told = {} if answer is None or outcome != "ok" else _told(answer)
+        for op in ops:
+            seen = told.get(op.key)
+            self._recorder.ops.append(
+                replace(op, called=called, returned=returned if seen else None, answer=seen)
+            )
+        return outcome
+
+    # --- listings ---------------------------------------------------------------------------------
+    async def _walk(self, connections: list[Connection]) -> None:
+        """All pages of the shelf, each from another node, as often as it takes."""
+        shelf, walk, token = self._shelves[-1], list[Page](), ""
+        limit = self._random.choice((1, 2, 3, 7))
+        while not self._stopping.is_set():
+            connection = self._random.choice(connections)
+            query = f"list-type=2&max-keys={limit}&prefix={quote(shelf.prefix, safe='')}"
+            query += f"&continuation-token={quote(token, safe='')}" if token else ""
+            outcome, called, returned, answer = await self._recorder.ask(
+                connection, "GET", f"/{self._bucket}", query=query
+            )
+            if answer is None or outcome != "ok":
+                await asyncio.sleep(0.05)
+                continue
+            root = ElementTree.fromstring(answer.body)
+            token = root.findtext(f"{NAMESPACE}NextContinuationToken") or ""
+            listed = tuple(
+                (_text(row, "Key"), _text(row, "ETag").strip('"'))
+                for row in root.iter(f"{NAMESPACE}Contents")
+            )
+            page = Page(
+                id=self._recorder.fresh_id(), called=called, returned=returned,
+                after=(walk[-1].last or "") if walk else "", last=listed[-1][0] if token else None,
+                listed=listed, node=connection.tag, position=position_of(answer),
+            )  # fmt: skip
+            walk.append(page)
+            shelf.pages.append(page)
+            if not token:
+                self.walks += 1
+                self.disorder += disorder(walk)
+                return
+
+
+def _document(ops: Sequence[Op]) -> bytes:
+    rows = ""
+    for op in ops:
+        etag = f'<ETag>"{op.condition}"</ETag>' if op.condition else ""
+        rows += f"<Object><Key>{escape(op.key)}</Key>{etag}</Object>"
+    return f"<Delete>{rows}</Delete>".encode()
+
+
+def _told(answer: Answer) -> dict[str, str]:
+    """What became of each key of a DeleteObjects; one with another error may still be deleted."""
+    root = ElementTree.fromstring(answer.body)
+    told = {_text(row, "Key"): "ok" for row in root.iter(f"{NAMESPACE}Deleted")}
+    for row in root.iter(f"{NAMESPACE}Error"):
+        seen = _ANSWERS.get(_text(row, "Code"))
+        if seen is not None:
+            told[_text(row, "Key")] = seen
+    return told
+
+
+def _text(row: ElementTree.Element, name: str) -> str:
+    return row.findtext(f"{NAMESPACE}{name}") or ""

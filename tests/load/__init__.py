@@ -1,1 +1,0 @@
-"""A lean signed S3 client over keep-alive sockets, for benchmarks and chaos: it must not measure itself."""

@@ -1,0 +1,59 @@
+"""Checks that the mutants fit the current code and tests. ``scripts/mutants.py`` runs them."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+import pytest
+
+from tests.support.mutants.definitions import MUTANTS
+from tests.support.mutants.running import ROOT, patch_for, resolve_tests
+
+_UNIT, _CLUSTER = {"unit", "property"}, {"integration", "prove"}
+_SIM, _CRASH, _HOSTILE = {"sim"}, {"crash"}, {"hostile"}
+# Each range of mutant numbers needs a test in every one of these groups of layers.
+_REQUIRED_LAYERS = {
+    range(1, 5): [_SIM, _CRASH, _CLUSTER],
+    range(5, 11): [_SIM, _CRASH],
+    range(11, 18): [_SIM, _CLUSTER],
+    range(18, 22): [_SIM, _CRASH],
+    range(22, 23): [_SIM],  # The order of frames leaves no state on disk for a crash test.
+    range(23, 26): [_UNIT, _SIM, _CLUSTER],
+    range(26, 29): [_SIM, _CRASH],
+    range(29, 33): [_SIM, _CLUSTER],
+    range(33, 39): [_SIM],
+    range(39, 43): [_HOSTILE],
+    range(43, 48): [_UNIT, _HOSTILE],
+    range(48, 54): [_UNIT, _SIM],
+    range(54, 56): [_UNIT, _CLUSTER],
+}
+
+each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+
+
+def test_mutants_are_numbered_without_gaps():
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 56)]
+
+
+@each_mutant
+def test_edits_apply_and_change_the_syntax_tree(mutant):
+    for file, source in patch_for(mutant).sources.items():
+        compile(source, file, "exec")
+        original = (ROOT / file).read_text(encoding="utf-8")
+        assert ast.dump(ast.parse(source)) != ast.dump(ast.parse(original))
+
+
+@each_mutant
+def test_named_tests_exist_once_and_cover_the_required_layers(mutant):
+    for layer in mutant.layers:
+        assert resolve_tests(mutant, layer)
+    number = int(mutant.name[1:])
+    (required,) = [groups for numbers, groups in _REQUIRED_LAYERS.items() if number in numbers]
+    assert [group for group in required if group.isdisjoint(mutant.layers)] == []
+
+
+def test_the_documentation_lists_every_mutant():
+    page = (ROOT / "docs" / "mutants.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (M\d+) \| (.+) \| (.+) \|$", page, re.MULTILINE)
+    assert rows == [(mutant.name, mutant.bug, " ".join(mutant.promises)) for mutant in MUTANTS]

@@ -1,0 +1,178 @@
+"""What a check wrote is removed, or the report says that something is left; it never goes on for ever."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import re
+import ssl
+import time
+
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.run import Plan, Report, Run
+from sos.tools.prove.s3 import parse_endpoint
+from sos.tools.prove.verdict import Verdict
+from tests.support.prove.memory_store import (
+    Handler,
+    MemoryStore,
+    Request,
+    Response,
+    Server,
+    Upload,
+    VersionedStore,
+    refusal,
+)
+
+
+def _run(url: str, *, bucket: str = "", clean_s_min: float = 60.0) -> Run:
+    plan = Plan(
+        endpoints=(parse_endpoint(url, ssl.create_default_context()),), bucket=bucket, seconds=1.0, rest_s=0.1,
+        credentials=Credentials(access_key="a", secret_key="b"), last_look_s_max=0.5, clean_s_min=clean_s_min,
+    )  # fmt: skip
+    return Run(plan)
+
+
+def _check(handler: Handler, *, bucket: str = "") -> Report:
+    async def check() -> Report:
+        async with Server(handler) as server:
+            return await _run(server.url, bucket=bucket).run()
+
+    return asyncio.run(check())
+
+
+def _deletes_nothing(upstream: Handler) -> Handler:
+    async def answer(request: Request) -> Response:
+        if request.method == "DELETE":
+            return refusal(403, "AccessDenied")
+        return await upstream(request)
+
+    return answer
+
+
+def test_all_versions_go() -> None:
+    """Also those beyond the first page, from a bucket that stays."""
+    store = VersionedStore()
+    store.buckets["ours"] = {}
+
+    report = _check(store, bucket="ours")
+
+    assert store.versions == {}
+    assert store.buckets == {"ours": {}}
+    assert store._uploads == {}
+    assert report.notes == ()
+
+
+def test_nothing_of_others_goes() -> None:
+    """Some stores ignore ``prefix``: their lists show what is not ours, too."""
+    store = VersionedStore()
+    store.buckets["ours"] = {}
+    store.versions["theirs"] = "precious/a"
+    store._uploads["their-upload"] = Upload(key="precious/b")
+
+    report = _check(store, bucket="ours")
+
+    assert store.versions == {"theirs": "precious/a"}
+    assert list(store._uploads) == ["their-upload"]
+    assert report.notes == ()
+
+
+def test_a_store_that_is_busy_now_and_then() -> None:
+    """Each fifth request is answered 503, whichever it is: the run takes place, and leaves nothing behind."""
+    store, numbers = MemoryStore(), itertools.count(1)
+
+    async def answer(request: Request) -> Response:
+        return await store(request) if next(numbers) % 5 else refusal(503, "SlowDown")
+
+    report = _check(answer)
+
+    assert report.operations > 0
+    assert report.notes == ()
+    assert store.buckets == {}
+
+
+def test_a_store_that_deletes_nothing() -> None:
+    """It is given up after a few tries, and the note names the bucket."""
+    store = MemoryStore()
+    started = time.monotonic()
+
+    report = _check(_deletes_nothing(store))
+
+    (bucket,) = store.buckets
+    assert report.notes == (f"bucket {bucket} could not be removed: please do it",)
+    assert time.monotonic() - started < 30
+
+
+def test_a_bucket_that_was_perhaps_never_made() -> None:
+    """Whatever answers there, it may be no store: the note asked to remove a bucket that nobody had."""
+
+    async def answer(request: Request) -> Response:
+        return refusal(502, "BadGateway")
+
+    (note,) = _check(answer).notes
+
+    assert re.fullmatch(
+        "bucket sos-prove-[0-9a-f]{12} was asked for, and perhaps never made: remove it if it is there",
+        note,
+    )
+
+
+def test_what_is_left_in_a_bucket_of_somebody() -> None:
+    """The note names no bucket to remove, but what is in it."""
+    store = MemoryStore()
+    store.buckets["ours"] = {}
+
+    report = _check(_deletes_nothing(store), bucket="ours")
+
+    (note,) = report.notes
+    assert re.fullmatch(
+        "what is below sos-prove/[0-9a-f]{8}/ in bucket ours could not be removed: please do it",
+        note,
+    )
+
+
+def test_two_runs_in_one_bucket() -> None:
+    """Both find it empty and begin: neither sees, nor removes, what the other writes."""
+    store = MemoryStore()
+    store.buckets["ours"] = {}
+
+    async def check() -> list[Report]:
+        async with Server(store) as server:
+            return await asyncio.gather(*(_run(server.url, bucket="ours").run() for _ in range(2)))
+
+    reports = asyncio.run(check())
+
+    for report in reports:
+        assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
+    assert store.buckets == {"ours": {}}
+
+
+def test_cleaning_can_be_left() -> None:
+    """``Run.leave``: at once, though the store answers nothing any more."""
+
+    async def check() -> tuple[Run, float]:
+        store = MemoryStore()
+        is_silent = False
+
+        async def answer(request: Request) -> Response:
+            if is_silent:
+                await asyncio.sleep(30)
+            return await store(request)
+
+        async with Server(answer) as server:
+            run = _run(server.url)
+            task = asyncio.create_task(run.run())
+            await run.began.wait()
+            await asyncio.sleep(0.3)
+            is_silent = True
+            task.cancel()
+            await asyncio.sleep(0.3)
+            assert run.phase == "removing what was written"
+            left_at = time.monotonic()
+            run.leave()
+            await asyncio.wait([task])
+            return run, time.monotonic() - left_at
+
+    run, seconds = asyncio.run(check())
+
+    assert "could not be removed" in run.notes[0]
+    assert seconds < 1

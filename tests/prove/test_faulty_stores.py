@@ -1,0 +1,296 @@
+"""An endpoint that is down, refuses, cannot or babbles gets a truthful verdict per property, and an exit code."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.html_report import render
+from sos.tools.prove.processes import free_ports
+from sos.tools.prove.properties import Property
+from sos.tools.prove.run import Plan, Report, Run
+from sos.tools.prove.s3 import Fate, Outcome, Store, parse_endpoint, xml_text
+from sos.tools.prove.text_report import verdict_on
+from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Verdict
+from tests.support.prove import faulty_stores
+from tests.support.prove.memory_store import Handler, MemoryStore, Request, Response, Server
+from tests.support.s3.tls import make_certificate
+
+_SECONDS_MAX = 60.0
+_AT_A_TIME = 6
+CONDITIONAL = {Property.CREATE, Property.SWAP, Property.CONDITIONAL_DELETE}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Case:
+    trouble: Callable[[Handler], Handler]
+    verdict: Verdict
+    reason: str
+    unsupported: frozenset[Property] = frozenset()
+    untold: frozenset[Property] = frozenset()  # at least these are inconclusive
+    # Some are shown as violated, though S3 promises nothing about them.
+    extras: frozenset[Property] = frozenset()
+    rare_status: int | None = None  # the reason needs such an answer, which few requests get
+
+
+CASES = {
+    "refused keys": Case(
+        trouble=faulty_stores.refuses_keys, verdict=Verdict.INCONCLUSIVE, reason="403 InvalidAccessKeyId"
+    ),
+    "read-only": Case(
+        trouble=faulty_stores.is_read_only, verdict=Verdict.INCONCLUSIVE, reason="403 AccessDenied"
+    ),
+    "no conditions": Case(
+        trouble=faulty_stores.knows_no_conditions, verdict=Verdict.HELD, reason="501 NotImplemented",
+        unsupported=frozenset(CONDITIONAL),
+    ),
+    "reads refused": Case(
+        trouble=faulty_stores.is_write_only, verdict=Verdict.INCONCLUSIVE, reason="403 AccessDenied",
+        untold=frozenset(
+            {Property.KEPT, Property.DELETED, Property.GET, Property.HEAD, Property.MULTIPART}
+        ),
+    ),
+    "uploads never completed": Case(
+        trouble=faulty_stores.completes_no_upload(500, "InternalError"), verdict=Verdict.INCONCLUSIVE,
+        reason="500 InternalError", untold=frozenset({Property.MULTIPART}),
+    ),
+    "no completion of uploads": Case(
+        trouble=faulty_stores.completes_no_upload(501, "NotImplemented"), verdict=Verdict.HELD,
+        reason="501 NotImplemented", unsupported=frozenset({Property.MULTIPART, Property.MULTIPART_AT_ONCE}),
+    ),
+    "a load balancer's 404": Case(
+        trouble=faulty_stores.is_away_for_a_second, verdict=Verdict.HELD, reason=""
+    ),
+    "copies and uploads written late": Case(
+        trouble=faulty_stores.writes_late, verdict=Verdict.HELD, reason="",
+        extras=frozenset({Property.COPY_AT_ONCE, Property.MULTIPART_AT_ONCE}),
+    ),
+    "pages read key by key": Case(
+        trouble=faulty_stores.lists_key_by_key, verdict=Verdict.HELD, reason="",
+        extras=frozenset({Property.LIST_AT_ONCE}),
+    ),
+    "only the basics": Case(
+        trouble=faulty_stores.knows_only_the_basics, verdict=Verdict.HELD, reason="could be refused",
+        unsupported=frozenset(
+            {*CONDITIONAL, Property.COPY, Property.COPY_AT_ONCE, Property.MULTIPART, Property.MULTIPART_AT_ONCE, Property.REFUSED}
+        ),
+    ),
+    "only small bodies": Case(
+        trouble=faulty_stores.takes_only_small_bodies, verdict=Verdict.INCONCLUSIVE,
+        reason="no upload of two parts could be judged: 413", untold=frozenset({Property.MULTIPART}),
+        rare_status=413,
+    ),
+    "204 for what is absent": Case(trouble=faulty_stores.deletes_what_is_absent, verdict=Verdict.HELD, reason=""),
+    "weak ETags": Case(trouble=faulty_stores.weakens_etags, verdict=Verdict.HELD, reason=""),
+    "short pages": Case(trouble=faulty_stores.lists_short_pages, verdict=Verdict.HELD, reason=""),
+    "no parts of closed uploads": Case(
+        trouble=faulty_stores.lists_no_parts_of_closed_uploads, verdict=Verdict.HELD, reason=""
+    ),
+    "parts without numbers": Case(
+        trouble=faulty_stores.lists_parts_without_numbers, verdict=Verdict.HELD, reason=""
+    ),
+    "throttled": Case(trouble=faulty_stores.throttles, verdict=Verdict.INCONCLUSIVE, reason="503 SlowDown"),
+    "a web page": Case(
+        trouble=faulty_stores.answers_a_web_page, verdict=Verdict.INCONCLUSIVE, reason="200 without a ListBucketResult"
+    ),
+}  # fmt: skip
+
+
+async def _ask(
+    url: str, trusted: Path | None = None, is_enough: Callable[[Judge], bool] | None = None
+) -> Report:
+    """For a moment, or until it is enough, as long as that takes on this machine."""
+    plan = Plan(
+        endpoints=(parse_endpoint(url, ssl.create_default_context(cafile=trusted)),),
+        credentials=Credentials(access_key="a", secret_key="b"),
+        seconds=4.0 if is_enough is None else _SECONDS_MAX,
+        is_enough=is_enough or (lambda _: False),
+        rest_s=0.1,
+        last_look_s_max=0.5,
+    )
+    return await Run(plan).run()
+
+
+@pytest.fixture(scope="module")
+def reports() -> dict[str, Report]:
+    """A few at the same time: they wait more than they compute."""
+
+    async def ask(case: Case) -> Report:
+        judged = set(Property) - case.unsupported - case.extras
+
+        def has_seen_all(judge: Judge) -> bool:
+            is_judged = all(judge.answers[one] >= ANSWERS_MIN for one in judged)
+            is_judged &= bool(judge.joined) or Property.MULTIPART not in judged
+            return is_judged and (not case.extras or bool(judge.broken() & case.extras))
+
+        def has_met_trouble(judge: Judge) -> bool:
+            return case.rare_status in statuses and all(judge.answers[one] for one in case.untold)
+
+        async def answer(request: Request) -> Response:
+            response = await store(request)
+            statuses.add(response.status)
+            return response
+
+        store, statuses = case.trouble(MemoryStore()), set[int]()
+        is_enough = has_met_trouble if case.rare_status else None
+        if case.verdict is Verdict.HELD:
+            is_enough = has_seen_all
+        async with slots, Server(answer) as server:
+            return await _ask(server.url, is_enough=is_enough)
+
+    slots = asyncio.Semaphore(_AT_A_TIME)
+
+    async def ask_all() -> list[Report]:
+        return await asyncio.gather(*(ask(case) for case in CASES.values()))
+
+    return dict(zip(CASES, asyncio.run(ask_all()), strict=True))
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
+    """What could not be judged is not called held, and the reason is the store's own."""
+    case, report = CASES[name], reports[name]
+
+    assert report.verdict is case.verdict, report.rulings
+    unsupported = {one.property for one in report.rulings if one.verdict is Verdict.UNSUPPORTED}
+    assert unsupported == case.unsupported, report.rulings
+    untold = {one.property for one in report.rulings if one.verdict is Verdict.INCONCLUSIVE}
+    assert untold >= case.untold, report.rulings
+    assert any(case.reason in one.reason for one in report.rulings), report.rulings
+    violated = [one for one in report.rulings if one.verdict is Verdict.VIOLATED]
+    assert {one.property for one in violated} <= case.extras, report.rulings
+    # One of them is seen soon, both are not.
+    assert bool(violated) == bool(case.extras), report.rulings
+    assert all("not promised by S3" in verdict_on(report, one) for one in violated)
+    assert '"violated"' not in render(report)
+
+
+def test_nobody_there() -> None:
+    """All is inconclusive, at once."""
+    (port,) = free_ports(1)
+
+    report = asyncio.run(_ask(f"http://127.0.0.1:{port}"))
+
+    assert {one.verdict for one in report.rulings} == {Verdict.INCONCLUSIVE}
+    assert "refused" in report.rulings[0].reason
+
+
+def test_https(tmp_path: Path) -> None:
+    """With a certificate that is trusted; else the reason says what to do."""
+    certificate, key = make_certificate(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+
+    async def ask() -> tuple[Report, Report]:
+        async with Server(MemoryStore(), tls=context) as server:
+            return await _ask(server.url), await _ask(server.url, certificate)
+
+    stranger, friend = asyncio.run(ask())
+
+    assert "--ca FILE or --insecure" in stranger.rulings[0].reason
+    assert friend.rulings[0].verdict is Verdict.HELD
+
+
+def test_a_list_of_garbage() -> None:
+    """It costs a moment, not minutes in which nothing else happens, not even Ctrl-C."""
+    started = time.process_time()
+
+    page = asyncio.run(_list_once(faulty_stores.lists_garbage(MemoryStore())))
+
+    assert page.fate is Fate.UNKNOWN
+    assert time.process_time() - started < 2
+
+
+def test_the_words_of_a_store_are_harmless() -> None:
+    """A terminal would obey them."""
+    assert xml_text("<Message>no\x1b[2J&#27;]0;x\x07</Message>", "Message") == "no [2J]0;x "
+
+
+async def _list_once(handler: Handler) -> Outcome:
+    async with Server(handler) as server:
+        endpoint = parse_endpoint(server.url, ssl.create_default_context())
+        store = Store(endpoint, Credentials(access_key="a", secret_key="b"), "b", timeout_s=10)
+        try:
+            return await store.list_keys()
+        finally:
+            store.close()
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+def test_who_promises_what_503_means(refuses: bool) -> None:
+    """SOS does (docs/consistency.md): a write that was answered so and done all the same is then a lie."""
+
+    async def put() -> Outcome:
+        async with Server(faulty_stores.throttles(MemoryStore())) as server:
+            endpoint = parse_endpoint(server.url, ssl.create_default_context())
+            endpoint = replace(endpoint, refuses_by_503=refuses)
+            store = Store(endpoint, Credentials(access_key="a", secret_key="b"), "b", timeout_s=10)
+            try:
+                await store.put("k", b"")
+                return await store.put("k", b"")
+            finally:
+                store.close()
+
+    assert asyncio.run(put()).fate is (Fate.REFUSED if refuses else Fate.UNKNOWN)
+
+
+def test_no_http_there() -> None:
+    """Something else listens."""
+
+    async def ask() -> Report:
+        async def babble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writer.write(b"220 mail.example.org ESMTP\r\n")
+            writer.close()
+
+        async with await asyncio.start_server(babble, "127.0.0.1", 0) as server:
+            return await _ask(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+
+    report = asyncio.run(ask())
+
+    assert {one.verdict for one in report.rulings} == {Verdict.INCONCLUSIVE}
+
+
+@pytest.mark.parametrize(
+    ("trouble", "told"),
+    [
+        (partial(faulty_stores.serves_no_object, is_bucket_known=True), "503 SlowDown"),
+        (partial(faulty_stores.serves_no_object, is_bucket_known=False), "503 SlowDown"),
+        (faulty_stores.is_write_only, "answers to GET could be judged (403 AccessDenied)"),
+        (faulty_stores.is_read_only, "only 0 writes were acknowledged (403 AccessDenied)"),
+    ],
+    ids=["no objects", "no bucket", "no reads", "no writes"],
+)
+def test_an_endpoint_that_cannot_be_judged(
+    trouble: Callable[[Handler], Handler], told: str
+) -> None:
+    """All that the other one said held, but too little is known of this one: that is no "held" through both."""
+    store = MemoryStore()
+
+    async def ask() -> tuple[Report, str]:
+        async with Server(store) as good, Server(trouble(store)) as bad:
+            endpoints = tuple(
+                parse_endpoint(one.url, ssl.create_default_context()) for one in (good, bad)
+            )
+            plan = Plan(
+                endpoints=endpoints, credentials=Credentials(access_key="a", secret_key="b"), rest_s=0.1,
+                seconds=_SECONDS_MAX, last_look_s_max=0.5,
+                is_enough=lambda judge: all(judge.answers[one] >= ANSWERS_MIN for one in Property),
+            )  # fmt: skip
+            return await Run(plan).run(), bad.url
+
+    report, bad = asyncio.run(ask())
+
+    untold = {one.property for one in report.rulings if one.verdict is not Verdict.HELD}
+    assert untold <= {Property.MULTIPART}, report.rulings  # the only large one may have gone there
+    assert report.verdict is Verdict.INCONCLUSIVE
+    (doubt,) = report.doubts
+    assert doubt.startswith(f"{bad}: ")
+    assert told in doubt

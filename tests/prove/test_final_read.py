@@ -1,0 +1,72 @@
+"""What is said of acknowledged writes that nobody can read when all is quiet."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from dataclasses import replace
+
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.explanation import tell
+from sos.tools.prove.history import NONE, Kind, Op
+from sos.tools.prove.properties import Property, contradicts_writes
+from sos.tools.prove.run import Plan, Report, Run
+from sos.tools.prove.s3 import parse_endpoint
+from sos.tools.prove.verdict import Ruling, Verdict
+from tests.support.prove import faulty_stores
+from tests.support.prove.memory_store import Handler, MemoryStore, Server
+
+
+def _judge(handler: Handler, second_look_s: float = 0.1) -> Report:
+    async def judge() -> Report:
+        async with Server(handler) as server:
+            plan = Plan(
+                endpoints=(parse_endpoint(server.url, ssl.create_default_context()),),
+                credentials=Credentials(access_key="a", secret_key="b"),
+                seconds=1.5, rest_s=0.1, last_look_s_max=0.3, second_look_s=second_look_s,
+            )  # fmt: skip
+            return await Run(plan).run()
+
+    return asyncio.run(judge())
+
+
+def _ruling(report: Report, one: Property) -> Ruling:
+    return next(ruling for ruling in report.rulings if ruling.property is one)
+
+
+def test_a_bucket_that_is_gone_took_its_objects_along() -> None:
+    """404 NoSuchBucket for as long as the last look takes: what was acknowledged is lost."""
+    report = _judge(faulty_stores.loses_its_bucket(MemoryStore()))
+
+    violated = {one.property for one in report.rulings if one.verdict is Verdict.VIOLATED}
+    assert violated == {Property.KEPT}, report.rulings
+    finding = _ruling(report, Property.KEPT).finding
+    assert finding is not None
+    assert "404 (no such bucket)" in tell(finding).summary
+    assert report.notes == (), "nothing is left to remove"
+
+
+def test_a_bucket_that_is_away_for_a_moment() -> None:
+    """S3 answers so for a while after a bucket was made: no lie."""
+    report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), second_look_s=1.5)
+
+    assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
+
+
+def test_objects_that_cannot_be_read() -> None:
+    """Nobody knows whether they are kept: the others say nothing about them."""
+    report = _judge(faulty_stores.cannot_read_a_third(MemoryStore()))
+
+    kept = _ruling(report, Property.KEPT)
+    assert kept.verdict is Verdict.INCONCLUSIVE, report.rulings
+    assert "keys could not be read at the end: 500 InternalError" in kept.reason
+
+
+def test_a_last_look_that_only_a_condition_contradicts_is_taken_again() -> None:
+    """Else an old GET is believed, and ``If-None-Match`` blamed: what created the key came before the PUT beside it."""
+    put = Op(id=1, kind=Kind.PUT, key="a", value="w1", answer="ok", called=0, returned=1)
+    create = replace(put, id=2, kind=Kind.CONDITIONAL_PUT, value="w2", condition=NONE)
+    read = Op(id=3, kind=Kind.GET, key="a", answer="w1", called=2, returned=3, at_rest=True)
+
+    assert not contradicts_writes([put, create, read])
+    assert contradicts_writes([put, create, replace(read, answer="w2")])

@@ -1,0 +1,120 @@
+"""Nothing is called held by answers that could not tell, or beside histories that nobody looked into."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+
+from sos.tools.prove.history import UNMET, Kind, Op
+from sos.tools.prove.linearizability import Undecided, find_culprit
+from sos.tools.prove.properties import Property
+from sos.tools.prove.recording import Cell
+from sos.tools.prove.verdict import Judge, Verdict
+from sos.tools.prove.workload import Tally
+
+
+def _op(kind: Kind, answer: str | None, **more: Any) -> Op:
+    return Op(id=0, kind=kind, called=0, returned=0, key="a", answer=answer, **more)
+
+
+_PUT = _op(Kind.PUT, "ok", value="w1")
+_GET = _op(Kind.GET, "w1")
+_SWAP = _op(Kind.CONDITIONAL_PUT, "ok", value="w2", condition="w1")
+
+
+def _take(judge: Judge, *ops: Op, times: int = 30) -> None:
+    """Histories in which ``ops`` follow one another."""
+    for _ in range(times):
+        cell = Cell("any", "", ("a",), started=0.0)
+        cell.ops = [replace(op, id=n, called=n, returned=n + 0.5) for n, op in enumerate(ops)]
+        for op in ops:
+            cell.learn(op.value, op.value)  # its ETag, as conditions name it
+        judge.take(cell)
+
+
+def _verdicts(judge: Judge, tally: Tally) -> dict[Property, Verdict]:
+    return {ruling.property: ruling.verdict for ruling in judge.rule(tally)}
+
+
+def test_a_frequent_lie_hides_no_late_one() -> None:
+    """Nor does it cast doubt on what it does not touch."""
+    judge = Judge()
+    _take(judge, _PUT, _GET, _SWAP)
+    _take(judge, _PUT, _op(Kind.HEAD, None), times=100)
+    _take(judge, _PUT, _SWAP, replace(_SWAP, value="w3"), times=1)
+
+    verdicts = _verdicts(judge, Tally())
+
+    assert verdicts[Property.HEAD] is verdicts[Property.SWAP] is Verdict.VIOLATED
+    assert verdicts[Property.GET] is Verdict.HELD
+
+
+@pytest.mark.parametrize(
+    ("one", "op"),
+    [
+        (Property.HEAD, _op(Kind.HEAD, None)),
+        (Property.COPY, _op(Kind.COPY, None, source="b")),
+        (Property.SWAP, replace(_SWAP, answer=UNMET)),
+    ],
+)
+def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
+    """It rightly says "not there", and fails whenever there is something."""
+    judge = Judge()
+    _take(judge, op, _PUT, _GET)
+    tally = Tally(reasons=Counter({(op.kind, "etag" if op.condition else "", "500"): 30}))
+
+    assert _verdicts(judge, tally)[one] is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize(("last", "undecided"), [("w4", 0), ("w5", 1)])
+def test_one_order_decides_where_there_are_too_many(
+    monkeypatch: pytest.MonkeyPatch, last: str, undecided: int
+) -> None:
+    """Many writes waited for one election. Without such an order a lie may be in it, however many others are fine."""
+    monkeypatch.setattr(
+        "sos.tools.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
+    )
+    judge, cell = Judge(), Cell("any", "", ("a",), started=0.0)
+    cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
+    for n, answer in ((10, "w4"), (11, last)):
+        cell.ops.append(replace(_GET, id=n, called=n, returned=n + 0.5, answer=answer))
+
+    judge.take(cell)
+
+    assert (judge.undecided, bool(judge.answers[Property.GET])) == (undecided, not undecided)
+    _take(judge, _PUT, _GET, _SWAP)
+    verdicts = _verdicts(judge, Tally())
+    assert verdicts[Property.GET] is (Verdict.INCONCLUSIVE if undecided else Verdict.HELD)
+    assert verdicts[Property.SWAP] is Verdict.HELD
+
+
+def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That is whether it breaks only what S3 does not promise."""
+
+    def too_hard(_: list[Op]) -> bool:
+        raise Undecided
+
+    monkeypatch.setattr("sos.tools.prove.verdict.breaks_only_extras", too_hard)
+    judge = Judge()
+    _take(judge, _PUT, replace(_GET, at_rest=True))
+    _take(judge, _PUT, _op(Kind.GET, None, at_rest=True), times=1)
+
+    assert _verdicts(judge, Tally())[Property.KEPT] is Verdict.VIOLATED
+
+
+@pytest.mark.parametrize("later", ["w1", None])
+def test_a_delete_that_misses_what_is_there_is_a_lie(later: str | None) -> None:
+    """404 is an answer about the key, whatever is read afterwards."""
+    judge = Judge()
+    _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)
+    assert not judge.broken()
+
+    _take(judge, _PUT, _GET, _op(Kind.DELETE, "404"), _op(Kind.GET, later, at_rest=True), times=1)
+
+    assert Verdict.VIOLATED in _verdicts(judge, Tally()).values()

@@ -1,0 +1,296 @@
+"""Members whose disks were put back, as others say: whole nodes, one schedule each (decision 88)."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+
+from sos.catalog.schema.model import AccessKeyId
+from sos.cli.doctor import Finding, diagnose
+from sos.config.model import parse_address
+from sos.node.gateway import UseCases
+from tests.support.crash.calls import PATHS, Run
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.schedule import listening
+
+_PATIENCE_S = 60.0
+
+
+def _begin(cluster: Cluster) -> tuple[Machine, list[Machine]]:
+    """The leader, and the others."""
+    cluster.start()
+    assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
+    cluster.world.run_for(2.0)  # all have heard of that
+    leader = cluster.leader()
+    assert leader is not None
+    return leader, [one for one in cluster.machines.values() if one is not leader]
+
+
+def _accuse(accuser: Machine, *others: Machine) -> None:
+    """``accuser`` refuses them as put back, for ever."""
+    assert accuser.core is not None
+    for one in others:
+        one.may_be_damaged = True  # it may end as such
+        accuser.core.loop.call_soon(accuser.core._transport.refuse_older, one.node_id)
+
+
+def _are_others(machines: list[Machine], before: list[str]) -> bool:
+    return all(one.is_up and one.node_id != was for one, was in zip(machines, before, strict=True))
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_two_of_five_begin_anew_one_after_the_other(seed: int) -> None:
+    """Any third one may stop meanwhile."""
+    cluster = Cluster(seed, nodes=5)
+    try:
+        with listening(cluster):
+            _, (accuser, *old, other) = _begin(cluster)
+            old = old[:2]
+            before = [one.node_id for one in old]
+            _accuse(accuser, *old)
+            cluster.keep_up(lambda: 0.3)
+            for _ in range(120):
+                cluster.world.run_for(0.5)
+                assert sum(one.is_up for one in cluster.machines.values()) >= 4
+                if _are_others(old, before) and cluster.is_whole():
+                    break
+            assert _are_others(old, before)
+            other.kill()
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            cluster.watch.check()
+    finally:
+        cluster.close()
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_who_is_needed_stays_while_its_leader_is_away(seed: int) -> None:
+    """The accuser, which lacks blobs, stops as well; the two that served go on."""
+    cluster = Cluster(seed)
+    try:
+        with listening(cluster):
+            leader, (accuser, old) = _begin(cluster)
+            accuser.kill_gateway(0)
+            _accuse(accuser, old)
+            cluster.world.run_for(0.9)
+            leader.kill()
+            cluster.world.run_for(3.0)
+            accuser.kill()
+            cluster.world.run_for(30.0)
+            leader.start()
+            assert cluster.world.wait_for(lambda: cluster.leader() is not None, 20.0)
+            assert old.is_up
+            cluster.watch.check()
+    finally:
+        cluster.close()
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
+    """Else whoever refuses it would stay outside for ever."""
+    cluster = Cluster(seed)
+    try:
+        with listening(cluster):
+            leader, (accuser, _) = _begin(cluster)
+            before = [leader.node_id]
+            _accuse(accuser, leader)
+            cluster.keep_up(lambda: 0.3)
+            assert cluster.world.wait_for(lambda: _are_others([leader], before), _PATIENCE_S)
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            cluster.watch.check()
+    finally:
+        cluster.close()
+
+
+def _create(name: str, cases: UseCases) -> Any:
+    return cases.buckets.create(AccessKeyId(ACCESS_KEY), name)
+
+
+def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:
+    """``leader`` ends with entries that nobody else has."""
+    cluster.world.run_for(1.0)
+    cluster.streams.cut |= {(leader.name, name) for name in cluster.machines if name != leader.name}
+    for number in range(count):
+        cluster.call(partial(_create, f"tail-{number}"), leader.gateways[0])
+        cluster.world.run_for(0.01)
+    for machine in cluster.machines.values():
+        machine.kill()  # or what is on its way would still arrive
+    cluster.streams.cut.clear()
+
+
+@pytest.mark.parametrize(("starts", "tail"), [(0, 0), (2, 0), (0, 40)])
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
+    seed: int, starts: int, tail: int
+) -> None:
+    """P1, P16; scenario 61: one member never had it, one was put back, and the one that has it reaches only that one.
+
+    ``starts``: of the one that is put back, since its snapshot; with some it is refused by their number.
+    ``tail``: writes that were never committed make the log of the one that never had it the longest.
+    """
+    run = Run(PATHS["put"], seed)
+    cluster, world = run.cluster, run.cluster.world
+    with listening(cluster), closing(cluster):
+        run.begin()
+        run.until(cluster.is_whole)
+        behind = cluster.leader()
+        assert behind is not None
+        knowing, old = (one for one in cluster.machines.values() if one is not behind)
+        data = old.config.node.data
+        _propose_in_vain(cluster, behind, tail)
+        knowing.start()
+        snapshot = old.disk.clone()
+        shutil.copytree(data, f"{data}.snapshot")
+        for _ in range(1 + starts):
+            old.kill()
+            old.start()
+            world.run_for(3.0)
+        run.put("known to two", 100)
+        assert run.stored
+        world.run_for(1.0)
+        old.wipe()
+        shutil.rmtree(data)
+        shutil.move(f"{data}.snapshot", data)
+        old.disk, old.may_be_damaged, cluster.watch.is_static = snapshot, True, False
+        world.run_for(3.0)
+        cluster.streams.cut |= {(knowing.name, behind.name), (behind.name, knowing.name)}
+
+        behind.start()
+        world.run_for(2.0)
+        old.start()
+        world.run_for(0.3)  # they have met, and no election is due yet
+        assert knowing.core is not None
+        knowing.core.loop.pause()  # the others are first to ask for votes
+        world.run_for(1.5)
+
+        cluster.heal()
+        cluster.keep_up(lambda: 0.3)
+        run.until(cluster.is_whole)
+        run.check()
+
+
+def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
+    """The seed list of the accused has its old address, where nobody refuses it."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        _, (accuser, old) = _begin(cluster)
+        gone = "10.0.0.99:9300"
+        cluster.streams.listen(accuser.name, gone).close()
+        seeds = tuple(
+            replace(seed, address=parse_address(gone)) if seed.name == accuser.name else seed
+            for seed in old.config.node.seeds
+        )
+        old.kill()
+        old.config = replace(old.config, node=replace(old.config.node, seeds=seeds))
+        old.start()
+        cluster.world.run_for(6.0)
+
+        _accuse(accuser, old)
+
+        assert cluster.world.wait_for(lambda: not old.is_up, 20.0)
+
+
+@pytest.mark.parametrize(("seed", "runs"), [(1, False), (11, True), (23, True), (24, True)])
+def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) -> None:
+    """Its word would end one of the two that are left: the list in force drops it before the catalog does."""
+    run = Run(PATHS["put"], seed)
+    cluster = run.cluster
+    with listening(cluster), closing(cluster):
+        run.begin()
+        run.until(cluster.is_whole)
+        _, accuser, old = run.roles()
+        before = old.node_id
+        cluster.watch.is_static = False
+        accuser.kill_gateway(0)  # so the accused one is needed
+        _accuse(accuser, old)
+        cluster.world.run_for(0.3 + seed * 0.05 if runs else 0.9)
+        if not runs:
+            cluster.retire(accuser)
+
+        said = cluster.change({"action": "remove", "name": accuser.name}, 30.0)
+        cluster.world.run_for(5.0)
+
+        assert (said["state"], old.is_up, old.node_id) == ("done", True, before)
+
+
+def _restore_removed(cluster: Cluster) -> tuple[Machine, list[Machine]]:
+    """The only member, stopped, and two that it removed: they serve from backups of the time before."""
+    only, removed = _begin(cluster)
+    cluster.watch.is_static = False
+    backups = []
+    for one in removed:
+        one.kill()
+        backups.append(one.disk.clone())
+        shutil.copytree(one.config.node.data, cluster.home / f"{one.name}.backup")
+        one.start()
+    assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
+    for one in removed:
+        assert cluster.change({"action": "remove", "name": one.name})["state"] == "done"
+    only.kill()
+    only.config = cluster.config_at(only.name, only.config.node.listen.host)
+    for one, backup in zip(removed, backups, strict=True):
+        one.wipe()
+        shutil.rmtree(one.config.node.data)
+        shutil.move(cluster.home / f"{one.name}.backup", one.config.node.data)
+        one.disk = backup
+        one.start()
+    assert cluster.world.wait_for(lambda: len(cluster.serving()) == 2, _PATIENCE_S)
+    return only, removed
+
+
+def _doctor(cluster: Cluster, machine: Machine) -> list[Finding]:
+    core, found = machine.core, []
+    assert core is not None
+
+    async def ask() -> None:
+        found.append(diagnose(await core.status()))
+
+    core.loop.call_soon(lambda: core.loop.create_task(ask()))
+    assert cluster.world.wait_for(lambda: bool(found), _PATIENCE_S)
+    return found[0]
+
+
+def test_removed_members_that_serve_from_backups_are_told_as_a_second_cluster() -> None:
+    """Neither side ends, so nobody is to wait for that; and it is not the only member that was removed."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        only, removed = _restore_removed(cluster)
+
+        only.start()
+        cluster.world.run_for(10.0)
+
+        assert len(cluster.serving()) == 3
+        for one in removed:
+            assert "two clusters" in _doctor(cluster, one)[0].do
+        told = [finding.what.partition(": ")[2] for finding in _doctor(cluster, only)]
+        assert told == 2 * ["a node answers there that was removed from the cluster: stop it"]
+
+
+def test_the_only_member_that_ends_for_later_ones_is_not_called_the_older_for_certain() -> None:
+    """Those who refuse it may stem from backups: then it has the only copy of what it acknowledged since."""
+    cluster = Cluster(1)
+    with listening(cluster), closing(cluster):
+        only, (first, _) = _restore_removed(cluster)
+        cluster.add("n4", "10.0.0.4").start()
+        change = {"action": "replace", "name": only.name, "new": "n4", "address": "10.0.0.4:9300"}
+        assert cluster.change(change)["state"] == "done"
+        first.wipe()
+        first.start()
+        assert cluster.world.wait_for(lambda: len(cluster.serving()) == 3, _PATIENCE_S)
+        cluster.world.run_for(15.0)
+
+        only.start()
+
+        assert cluster.world.wait_for(lambda: not only.is_up, _PATIENCE_S)
+        said = str(cluster.watch.violations[-1])
+        assert f"{only.name} ended with 77" in said
+        assert "or the others run from backups" in said
+        for one in cluster.machines.values():
+            one.kill()
+        only.start()
+        assert cluster.world.wait_for(lambda: len(cluster.serving()) == 1, _PATIENCE_S)

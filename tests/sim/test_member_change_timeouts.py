@@ -1,0 +1,150 @@
+"""`sos member add` and `replace` end where only a person can help, and only there. Times are virtual."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator
+from typing import Any, Final
+
+import pytest
+
+from sos.base.limits import KIB, MIB
+from sos.catalog.schema.model import Stored
+from sos.workers.resync_pull import Outcomes, Puller
+from sos.workers.snapshot_transfer import SnapshotServer
+from tests.support.crash.calls import Run
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.status import warnings
+
+_ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
+_WAIT_S: Final = (
+    4.0  # `--wait`: longer than the pause between two attempts at a copy of the catalog
+)
+_LOW_BYTES: Final = 512 * KIB
+
+
+def _command(
+    run: Run, document: dict[str, str], seconds: float, wait_s: float = _WAIT_S
+) -> dict[str, Any]:
+    """The last answer, as `sos member` waits. Raises: AssertionError if it has not ended after ``seconds``."""
+    world = run.cluster.world
+    end, moved_at = world.now + seconds, world.now
+    while True:
+        said = run.cluster.change(document, seconds=0.1)
+        if not said.get("needs_person"):
+            moved_at = world.now
+        if said["state"] not in ("unknown", "working") or world.now - moved_at > wait_s:
+            return said
+        assert world.now < end, said
+
+
+def _start_newcomer(run: Run) -> Machine:
+    new = run.cluster.add("n4", "10.0.0.4")
+    new.start()
+    return new
+
+
+def _outgrow_the_log(run: Run) -> None:
+    for number in range(150):
+        run.put(f"written-{number % 30}", 9_000)
+    run.cluster.world.run_for(3.0)
+
+
+@pytest.mark.parametrize("is_fed_by_copy", [True, False])
+def test_a_full_newcomer_is_not_waited_for(
+    run: Run, free_bytes: dict[str, int], is_fed_by_copy: bool
+) -> None:
+    """A script hung."""
+    if is_fed_by_copy:
+        _outgrow_the_log(run)
+    free_bytes["n4"] = 100 * KIB
+    _start_newcomer(run)
+
+    assert "the disk of n4 is full" in _command(run, _ADD, 15.0)["step"]
+
+    free_bytes.clear()
+    assert _command(run, _ADD, 30.0)["state"] == "done"
+
+
+def test_no_room_for_the_catalog_ends_the_command_and_is_forgotten_once_there_is(
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The source of a large catalog takes minutes before the first byte."""
+    _outgrow_the_log(run)
+    free_bytes["n4"] = 260 * KIB  # just above its floor
+    _start_newcomer(run)
+
+    assert "no room for a copy" in _command(run, _ADD, 15.0)["step"]
+
+    make = SnapshotServer._make
+
+    async def slowly(*arguments: Any) -> None:
+        await asyncio.sleep(2 * _WAIT_S)
+        await make(*arguments)
+
+    monkeypatch.setattr(SnapshotServer, "_make", slowly)
+    free_bytes.clear()
+    assert _command(run, _ADD, 40.0)["state"] == "done"
+
+
+def test_a_newcomer_that_is_too_small_for_a_blob_is_not_waited_for(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A copy that meets the reserve is removed again, so that disk is never called low."""
+    run.put("large", 3 * MIB)
+    new, statvfs = _start_newcomer(run), os.statvfs
+
+    def told(path: str | os.PathLike[str]) -> os.statvfs_result:
+        real, disk = statvfs(path), new.disk
+        if not str(path).startswith(new.config.node.data):
+            return real
+        files = [name for name in disk.names if "/blobs/" in name and not disk.is_directory(name)]
+        blocks = max(0, 2 * MIB - sum(map(disk.size, files))) // real.f_frsize
+        return os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
+
+    monkeypatch.setattr(os, "statvfs", told)
+
+    said = _command(run, _ADD, 60.0)
+
+    assert said["needs_person"]
+    assert "no room" in said["step"]
+
+    # By now 30 s pass between two attempts, which is more than the command waits.
+    run.cluster.world.run_for(3.0)
+    before = warnings(new)
+    run.until(lambda: warnings(new) != before)  # one more has just failed
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    assert _command(run, _ADD, 40.0, wait_s=8.0)["state"] == "done"
+
+
+def test_a_dead_member_is_replaced_before_the_command_gives_up_for_a_low_newcomer(
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Of four members, one dead and one low, too few take blobs."""
+    monkeypatch.setattr("sos.cluster.membership.rules._GONE_S", 20.0)
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    run.put("before", 20_000)
+    cluster.retire(old)
+    run.asked = leader
+    pull = Puller.pull
+
+    async def late(*arguments: Any) -> AsyncGenerator[Outcomes, None]:
+        await asyncio.sleep(2.0)  # so that it still owes the blob when its disk fills
+        async for outcomes in pull(*arguments):
+            yield outcomes
+
+    monkeypatch.setattr(Puller, "pull", late)
+    _start_newcomer(run)
+    replace = {**_ADD, "action": "replace", "name": old.name, "new": "n4"}
+    for _ in range(60):
+        cluster.ask_change(replace)
+        if cluster.world.wait_for(lambda: "n4" in cluster.listed(), 0.5, step_s=0.001):
+            break
+    free_bytes["n4"] = _LOW_BYTES
+
+    said = _command(run, replace, 50.0)
+
+    assert "the disk of n4 is nearly full" in said["step"]
+    assert cluster.listed() == {leader.name, other.name, "n4"}
+    assert isinstance(run.put("after", 20_000), Stored)

@@ -1,0 +1,571 @@
+"""Whole nodes that are replaced, added, removed and moved, while others die, lose or fill their disks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+import pytest
+
+from sos.base.errors import MembersChanged
+from sos.base.limits import KIB
+from sos.blob.fanout import WrittenBlob
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema.model import Stored, StoredHeaders
+from sos.catalog.schema.results import Result
+from sos.cli.doctor import diagnose
+from sos.cli.status import show
+from sos.cluster.recovery.quarantine import Note, leave_note
+from sos.raft.node import RaftNode
+from sos.service.bodies import BodyStore
+from sos.service.requests import PutRequest
+from tests.support.crash.calls import Run, _target
+from tests.support.node_sim.clients import Body, body_of, etag_of
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.status import status, warnings
+
+_BLOB_BYTES: Final = 20_000
+_NEAR_BYTES: Final = 1000 * KIB  # just below the reserve
+_LOW_BYTES: Final = 512 * KIB
+_FULL_BYTES: Final = 128 * KIB
+_ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
+
+
+def _replace(old: Machine) -> dict[str, str]:
+    return {**_ADD, "action": "replace", "name": old.name, "new": "n4"}
+
+
+def _remove(machine: Machine) -> dict[str, str]:
+    return {"action": "remove", "name": machine.name}
+
+
+def _raft(machine: Machine) -> RaftNode:
+    assert machine.member is not None
+    return machine.member.raft
+
+
+def _carry_out(run: Run, document: dict[str, str]) -> None:
+    said = run.cluster.change(document)
+    assert said["state"] in ("done", "already"), said
+
+
+def _take_away(run: Run, machine: Machine) -> None:
+    """It was removed, and nobody starts it again."""
+    run.cluster.retire(machine)
+    run.until(run.cluster.is_whole)
+
+
+def _ask_until(run: Run, document: dict[str, str], condition: Callable[[], bool]) -> None:
+    """`sos member` runs until the very moment at which ``condition`` holds."""
+    for _ in range(60):
+        run.cluster.ask_change(document)
+        if run.cluster.world.wait_for(condition, 0.5, step_s=0.0002):
+            return
+    raise AssertionError(run.cluster.standing())
+
+
+# --- replace ------------------------------------------------------------------------------------------
+def _step(leader: Machine) -> tuple[int, bool, bool]:
+    """How many members there are, whether one is marked, and whether that is applied."""
+    raft = _raft(leader)
+    members = raft.members.members
+    return len(members), any(member.leaving for member in members), raft.may_change_members
+
+
+_STEPS: Final = {
+    "fed": None,
+    "new one appended": (4, False, False),
+    "new one applied": (4, False, True),
+    "mark appended": (4, True, False),
+    "mark applied": (4, True, True),
+    "removal appended": (3, False, False),
+}
+
+
+@pytest.mark.parametrize("step", _STEPS)
+@pytest.mark.parametrize("victim", ["leader", "old", "new"])
+def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
+    """Scenario 55; P1, P12: learner, voter, mark, removal; with one of them gone at any step the others take blobs again
+    within seconds, and nobody asks for the change meanwhile.
+    """
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    new = cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+    steps = [*_STEPS]
+    for passed in steps[: steps.index(step) + 1]:
+        if passed == "fed":
+            _ask_until(run, _replace(old), lambda: any(p.learner for p in _raft(leader).peers()))
+        else:
+            _ask_until(run, _replace(old), lambda: _step(leader) == _STEPS[passed])  # noqa: B023
+
+    gone = {"leader": leader, "old": old, "new": new}[victim]
+    gone.kill(power=True)
+    cluster.retire(gone)
+
+    run.asked, end = other, cluster.world.now + 10.0
+    while not isinstance(run.put("meanwhile", _BLOB_BYTES), Stored) and cluster.world.now < end:
+        cluster.world.run_for(0.2)
+    assert "meanwhile" in run.stored
+    cluster.machines[gone.name] = gone
+    _carry_out(run, _replace(old))
+    assert cluster.listed() == {leader.name, other.name, "n4"}
+    _take_away(run, old)
+    run.check_everywhere()
+
+
+def test_a_replacement_goes_on_when_the_old_one_healed_itself_after_the_new_one_came(
+    run: Run,
+) -> None:
+    """Scenarios 54, 55: who is replaced often has a bad disk, and comes back as the youngest member."""
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    cluster.add("n4", "10.0.0.4")
+    _carry_out(run, _ADD)
+    old.wipe()
+    run.until(cluster.is_whole)
+    old.is_leaving = True
+
+    _carry_out(run, _replace(old))
+
+    assert cluster.listed() == {leader.name, other.name, "n4"}
+
+
+_HEALING_STEPS: Final = {
+    "old one's removal appended": (2, False, False),
+    "new one appended": (3, False, False),
+}
+
+
+@pytest.mark.parametrize("step", _HEALING_STEPS)
+@pytest.mark.parametrize("victim", ["leader", "other", "wiped"])
+def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
+    """Scenario 54; P1, P16: at either of the two entries, without a person."""
+    cluster, (leader, wiped, other) = run.cluster, run.roles()
+    before = wiped.node_id
+    wiped.wipe()
+    wanted = _HEALING_STEPS[step]
+    assert cluster.world.wait_for(lambda: _step(leader) == wanted, 60.0, step_s=0.0002)
+
+    {"leader": leader, "other": other, "wiped": wiped}[victim].kill(power=True)
+
+    run.until(cluster.is_whole)
+    assert cluster.listed() == set(cluster.machines)
+    assert wiped.node_id != before
+    run.check_everywhere()
+
+
+def test_who_goes_down_between_its_two_entries_is_to_be_started_again(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It stands in no list then: `sos status` had no word of it, and `sos doctor` advised to add another node."""
+    cluster, (leader, wiped, other) = run.cluster, run.roles()
+    wiped.wipe()
+    assert cluster.world.wait_for(lambda: _step(leader)[0] == 2, 60.0, step_s=0.0002)
+    wiped.kill()
+    del cluster.machines[wiped.name]  # nobody starts it
+    cluster.world.run_for(3.0)
+
+    (found,) = diagnose(status(other))
+    show(status(other))
+
+    assert f"start {wiped.name} again" in found.do
+    assert f"{wiped.name} is in no list" in capsys.readouterr().out
+    cluster.machines[wiped.name] = wiped
+    run.until(cluster.is_whole)
+    assert status(leader)["may_come_back"] == []
+
+
+def test_a_leader_feeds_no_learner_before_it_has_committed(
+    run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """``tests/model``: were its disk lost, a learner with the newest log would vote for nobody, and could not stand itself."""
+    cluster, (leader, one, two) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys((one.name, two.name), _FULL_BYTES)  # they vote, and take no entry
+    monkeypatch.setattr("sos.raft.follower._NEAR_ENTRIES", -1)  # not even the first of a term
+    cluster.world.run_for(2.0)
+    term = _raft(leader).term
+    leader.kill()
+    run.until(lambda: cluster.leader() is leader)
+    del free_bytes[one.name]
+    one.wipe()  # whoever comes back under its name is fed without being asked for
+    run.until(lambda: one.member is not None)
+
+    cluster.world.run_for(5.0)
+
+    assert cluster.leader() is leader
+    assert one.journal is not None
+    assert one.journal[len(one.journal) - 1][2] <= term
+
+
+# --- remove -------------------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("free", "told"), [(_FULL_BYTES, "is full"), (_LOW_BYTES, "is nearly full")]
+)
+def test_nobody_is_removed_whose_disk_is_needed(
+    run: Run, free_bytes: dict[str, int], free: int, told: str
+) -> None:
+    """Scenario 37: the two that would be left could store nothing, and with a full one not even take that back."""
+    cluster, (_, filled, other) = run.cluster, run.roles()
+    free_bytes[filled.name] = free
+    cluster.world.run_for(2.0)
+
+    said = cluster.change(_remove(other), 20.0)
+
+    assert said["state"] == "refused", said
+    assert f"the disk of {filled.name} {told}" in said["reason"]
+    run.asked = other
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+    filled.is_leaving = True
+    _carry_out(run, _remove(filled))
+
+
+def test_an_admission_that_a_full_disk_holds_up_needs_a_person(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Else the command, which `sos doctor` recommends for the member that is away, never ends."""
+    cluster, (_, filled, away) = run.cluster, run.roles()
+    free_bytes[filled.name] = _FULL_BYTES
+    cluster.add("n4", "10.0.0.4")
+    cluster.heal(cluster.machines.keys() - {away.name})
+    cluster.world.run_for(6.0)
+
+    said = cluster.change(_replace(away), 20.0)
+
+    assert f"the disk of {filled.name} is full" in said["step"]
+    assert said["needs_person"]
+
+
+def test_full_disks_are_replaced_one_by_one(run: Run, free_bytes: dict[str, int]) -> None:
+    """Scenario 38: nobody can write anyway, and this is the way to more room."""
+    cluster, (_, old, _) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
+    cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+
+    _carry_out(run, _replace(old))
+
+    assert old.name not in cluster.listed()
+
+
+def _file_of(machine: Machine, number: int) -> str:
+    assert machine.store is not None
+    with machine.store.view() as view:
+        return blob_path(machine.blobs, view.blobs()[number].blob)
+
+
+@pytest.mark.parametrize("is_quorum", [True, False])
+def test_full_members_need_not_take_what_has_its_quorum_without_them(
+    run: Run, free_bytes: dict[str, int], is_quorum: bool
+) -> None:
+    """protocols.md 3.6: each lacked another blob, and so the way to more room never ended. The same one still holds it up."""
+    cluster, (leader, old, other) = run.cluster, run.roles()
+    run.put("second", _BLOB_BYTES)
+    cluster.world.run_for(3.0)
+    free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
+    leader.disk.lose_file(_file_of(leader, 0))
+    other.disk.lose_file(_file_of(other, 1 if is_quorum else 0))
+    cluster.add("n4", "10.0.0.4")
+    old.is_leaving = True
+
+    said = cluster.change(_replace(old), 30.0)
+
+    assert said["state"] == ("done" if is_quorum else "working"), said
+    assert is_quorum or f"the disk of {other.name} is nearly full" in said["step"]
+
+
+def test_a_bad_copy_is_made_again_on_a_disk_at_its_reserve(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Scenarios 38, 47: a full cluster repaired nothing, for as long as it was full."""
+    cluster, (leader, rotten, _) = run.cluster, run.roles()
+    free_bytes |= dict.fromkeys(cluster.machines, _NEAR_BYTES)
+    cluster.world.run_for(2.0)
+    assert not isinstance(run.put("refused", _BLOB_BYTES), Stored)
+    path = _file_of(rotten, 0)
+    rotten.disk.flip_bit(path, 99)
+    run.asked = rotten
+    run.check()
+    run.until(lambda: not rotten.disk.exists(path))
+
+    assert cluster.world.wait_for(lambda: rotten.disk.exists(path), 40.0, step_s=1.0)
+    assert cluster.leader() is leader
+
+
+def test_who_stays_gets_what_it_lost_unnoticed_before_another_one_leaves(run: Run) -> None:
+    """protocols.md 3.6: the catalog counted copies that were gone, and the last one left with its member."""
+    leader, old, other = run.roles()
+    for machine in (leader, other):
+        machine.disk.lose_file(_file_of(machine, 0))
+    old.is_leaving = True
+
+    _carry_out(run, _remove(old))
+
+    _take_away(run, old)
+    run.check_everywhere()
+
+
+def test_the_last_member_reads_its_copies_before_the_other_one_leaves(run: Run) -> None:
+    """P1: one flipped bit there, and the only good copy left with the other one."""
+    last, first, second = run.roles()
+    first.is_leaving = True
+    _carry_out(run, _remove(first))
+    _take_away(run, first)
+    last.disk.flip_bit(_file_of(last, 0), 99)
+    second.is_leaving = True
+
+    _carry_out(run, _remove(second))
+
+    _take_away(run, second)
+    run.check_everywhere()
+
+
+def test_nobody_is_added_whose_disk_would_stop_the_writes(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Of four members three must take a blob; one is away, and the new one has no room."""
+    cluster, (leader, away, _) = run.cluster, run.roles()
+    cluster.retire(away)
+    free_bytes["n4"] = _LOW_BYTES
+    cluster.add("n4", "10.0.0.4")
+
+    said = cluster.change(_ADD, 10.0)
+
+    assert "the disk of n4 is nearly full" in said["step"]
+    run.asked = leader
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+
+
+def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) -> None:
+    """Marked, it would count for no blob: all three others would be needed for as long as the new one copies."""
+    cluster, (leader, away, old) = run.cluster, run.roles()
+    new = cluster.add("n4", "10.0.0.4")
+    run.until(lambda: bool(new.gateways))
+    _ask_until(run, _ADD, lambda: _step(leader) == (4, False, True))
+    new.gateways[0].loop.pause()  # it copies for as long as is needed
+    cluster.retire(away)
+    cluster.world.run_for(16.0)  # nobody waits for that command any more
+    old.is_leaving, run.asked = True, leader
+
+    said = cluster.change(_remove(old), 3.0)
+    assert said["state"] == "working", said
+    assert not any(member.leaving for member in _raft(leader).members.members)
+    assert f"{away.name} cannot be reached" in said["step"]
+
+    new.heal()
+    _carry_out(run, _remove(old))
+    run.put("after", _BLOB_BYTES)
+    assert "after" in run.stored
+
+
+@pytest.mark.parametrize("change", ["added", "marked", "removed", "wiped"])
+def test_holders_are_counted_against_the_members_at_apply(
+    run: Run, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    """Scenario 98; P12: two of three took the bytes; when these are named, two are too few, or one counts no more."""
+    cluster, propose, (leader, missing, holder) = run.cluster, BodyStore._propose_blob, run.roles()
+    go_on, blobs = asyncio.Event(), list[WrittenBlob]()
+
+    async def propose_late(store: BodyStore, how: Any, blob: WrittenBlob, digests: Any) -> Result:
+        blobs.append(blob)
+        await go_on.wait()
+        return await propose(store, how, blob, digests)
+
+    monkeypatch.setattr(BodyStore, "_propose_blob", propose_late)
+    missing.disk.fail("pwrite", 1, "enospc", part="/blobs/")
+    data = body_of(99, _BLOB_BYTES)
+    request, body = PutRequest(_target("key"), StoredHeaders()), Body(data, 0.0, tells_length=True)
+    answers = cluster.call(lambda cases: cases.objects.put(request, body), leader.gateways[0])
+    run.until(lambda: bool(blobs))
+    assert set(blobs[0].holders) == {leader.node_id, holder.node_id}
+    cluster.watch.is_static, holder.is_leaving = False, change in ("marked", "removed")
+    if change == "added":
+        cluster.add("n4", "10.0.0.4")
+        _carry_out(run, _ADD)
+    elif change == "wiped":
+        holder.wipe()
+        run.until(cluster.is_whole)
+        cluster.watch.is_static = True  # the copies are counted as the command is applied
+    elif change == "marked":
+        _ask_until(run, _remove(holder), lambda: _step(leader) == (3, True, False))
+    else:
+        _carry_out(run, _remove(holder))
+
+    leader.gateways[0].loop.call_soon(go_on.set)
+    run.until(lambda: bool(answers))
+
+    assert isinstance(answers[0], Stored)
+    assert len(blobs) == 2, "it was not written again"
+    run.stored["key"] = etag_of(data)
+    if change in ("marked", "removed"):
+        _carry_out(run, _remove(holder))
+        _take_away(run, holder)
+    run.check_everywhere()
+
+
+def test_an_upload_that_outlasts_its_members_does_not_blame_a_majority(run: Run) -> None:
+    """It began with three, of which two have left since; the only member answers."""
+    cluster, (leader, *others) = run.cluster, run.roles()
+    slow = Body(body_of(99, 200_000), 5.0, tells_length=True)
+    request = PutRequest(_target("key"), StoredHeaders())
+    answers = cluster.call(lambda cases: cases.objects.put(request, slow), leader.gateways[0])
+    for machine in others:
+        machine.is_leaving = True
+        _carry_out(run, _remove(machine))
+        _take_away(run, machine)
+
+    run.until(lambda: bool(answers))
+
+    assert isinstance(answers[0], MembersChanged)
+
+
+# --- move ---------------------------------------------------------------------------------------------
+@pytest.mark.parametrize("is_told_first", [False, True], ids=["started first", "told first"])
+def test_a_member_moves(run: Run, is_told_first: bool) -> None:
+    """Blobs reach it at its new address, and it stays who it is."""
+    cluster, (leader, moving, other) = run.cluster, run.roles()
+    move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
+    before = moving.node_id
+    cluster.retire(moving)
+    moving.place(cluster.config_at(moving.name, "10.0.9.9"))
+    if is_told_first:
+        run.until(lambda: leader.member is not None and before not in leader.member.connected())
+        _carry_out(run, move)
+    cluster.machines[moving.name] = moving
+    run.until(cluster.is_serving)
+    _carry_out(run, move)
+    run.until(cluster.is_whole)
+    cluster.retire(other)
+
+    run.asked = leader
+    run.put("after", _BLOB_BYTES)
+
+    assert "after" in run.stored
+    assert moving.node_id == before
+
+
+def test_a_member_that_moved_and_is_down_is_missed_where_the_list_has_it(run: Run) -> None:
+    """Its old address in the seed list is dialed in turn, and nobody is to look for it there."""
+    cluster, (leader, moving, _) = run.cluster, run.roles()
+    cluster.retire(moving)
+    cluster.world.run_for(3.0)
+    _carry_out(run, {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"})
+    cluster.world.run_for(6.0)
+    assert leader.core is not None
+
+    for _ in range(12):
+        cluster.world.run_for(0.5)
+        places = [told.partition(": ")[0] for told in leader.core._link_troubles()]
+        assert places == [f"{moving.name} at 10.0.9.9:9300"]
+
+
+@pytest.mark.parametrize("victim", ["leader", "other"])
+def test_a_move_goes_on_whoever_loses_power(run: Run, victim: str) -> None:
+    """Its entry is appended and not committed; the command is repeated."""
+    cluster, (leader, moving, other) = run.cluster, run.roles()
+    move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
+    cluster.retire(moving)
+    moving.place(cluster.config_at(moving.name, "10.0.9.9"))
+    cluster.world.run_for(3.0)
+    _ask_until(run, move, lambda: _step(leader) == (3, False, False))
+
+    {"leader": leader, "other": other}[victim].kill(power=True)
+
+    cluster.machines[moving.name] = moving
+    _carry_out(run, move)
+    run.until(cluster.is_whole)
+    assert move["address"] in {member.address for member in _raft(other).members.members}
+    run.check_everywhere()
+
+
+@pytest.mark.parametrize("who", ["nothing", "something that is no node of this cluster"])
+def test_a_member_that_runs_is_not_moved_to_where_it_does_not_answer(run: Run, who: str) -> None:
+    """A slip of the pen, such as its own blob port: the others would send it no blob any more."""
+    cluster, (leader, member, _) = run.cluster, run.roles()
+    members = _raft(leader).members
+    address = "10.0.9.9:9300" if who == "nothing" else str(member.config.node.blob_listen)
+
+    said = cluster.change({"action": "move", "name": member.name, "address": address})
+
+    assert said["state"] == "refused"
+    assert f"{who} answers at {address}" in said["reason"]
+    assert _raft(leader).members == members
+
+
+# --- newcomers ----------------------------------------------------------------------------------------
+def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None:
+    """Bad input: it gets the log over its own connections, and would raise the write quorum of blobs that it cannot take."""
+    cluster = run.cluster
+    new = cluster.add("n4", "10.0.0.4")
+    new.start()
+    address = str(new.config.node.blob_listen)
+    listener = cluster.streams.listeners.pop(address)  # as behind a firewall
+
+    said = cluster.change(_ADD, seconds=10.0)
+
+    assert (said["state"], said["needs_person"]) == ("working", True)
+    assert f"blob port, {address}: open that port" in said["step"]
+    assert "n4" not in cluster.listed()
+    cluster.streams.listeners[address] = listener
+    _carry_out(run, _ADD)
+
+
+def test_a_member_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
+    """Its node link is up and it owes nothing, so it is in sync; with two such ones every large PUT fails."""
+    cluster, (leader, closed, other) = run.cluster, run.roles()
+    address = str(closed.config.node.blob_listen)
+    listener = cluster.streams.listeners.pop(address)  # as behind a firewall
+    leader.kill_gateway(0)  # with it go the connections that were open
+
+    run.until(lambda: any(f"blob port of {closed.name}, {address}" in w for w in warnings(other)))
+
+    cluster.streams.listeners[address] = listener
+    run.until(lambda: not warnings(other))
+
+
+def test_a_new_member_never_calls_all_well_while_a_blob_is_lost(run: Run) -> None:
+    """Its own scrub learns of it only seconds after it is in sync."""
+    cluster, (leader, *_) = run.cluster, run.roles()
+    assert leader.store is not None
+    assert leader.member is not None
+    with leader.store.view() as view:
+        (record,) = view.blobs()
+    for machine in cluster.machines.values():
+        machine.disk.flip_bit(blob_path(machine.blobs, record.blob), 0)
+    leader.loops()[0].call_soon(leader.member.scrubs.start_now)
+    run.until(lambda: bool(status(leader)["damaged_blobs"]))
+    new = cluster.add("n4", "10.0.0.4")
+
+    def has_learnt() -> bool:
+        if new.member is None:
+            return False
+        assert diagnose(status(new)), status(new)
+        return bool(status(new)["damaged_blobs"])
+
+    cluster.ask_change(_ADD)
+    assert cluster.world.wait_for(has_learnt, 30.0, step_s=0.1)
+
+
+def test_who_joins_by_a_damaged_member_comes_in_when_that_has_healed(run: Run) -> None:
+    """That one tells of no cluster while it waits with its damage, and the connection to it stays."""
+    cluster, (leader, damaged, other) = run.cluster, run.roles()
+    for machine in (damaged, other):
+        machine.kill()
+        cluster.retire(machine)
+    damaged.may_be_damaged = True
+    note = Note(incarnation=damaged.node_id.partition("@")[2], why="rot")
+    leave_note(damaged.disk, damaged.config.node.data, note)
+    damaged.start()
+    new = cluster.add("n4", "10.0.0.4")
+    join = (damaged.config.node.address,)
+    new.config = replace(new.config, node=replace(new.config.node, join=join))
+    new.start()
+    cluster.world.run_for(3.0)
+    assert new.member is None
+
+    cluster.machines |= {damaged.name: damaged, other.name: other}
+
+    run.until(lambda: new.member is not None)
+    assert leader.is_up

@@ -1,0 +1,46 @@
+"""Whole nodes that were started with different settings. Times are virtual."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.cli.doctor import diagnose
+from tests.support.crash.calls import Run
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.status import status
+
+
+def _give_a_domain(run: Run, odd: Machine) -> None:
+    odd.kill()
+    odd.config = replace(odd.config, s3=replace(odd.config.s3, domain="s3.test"))
+    odd.start()
+    run.until(run.cluster.is_whole)
+    run.cluster.world.run_for(2.0)
+
+
+def test_doctor_names_a_member_with_another_domain(run: Run) -> None:
+    """Which node a client reaches decides whether it is served."""
+    _, other, odd = run.roles()
+    _give_a_domain(run, odd)
+
+    (found,) = diagnose(status(other))
+
+    assert "--s3-domain" in found.what
+    assert f"{odd.name} s3.test" in found.what
+    assert f"{other.name} none" in found.what
+
+
+def test_a_wrong_domain_ends_with_the_node_that_has_it(run: Run) -> None:
+    """It may cover the name under which clients reach the others: to stop that node must bring them back."""
+    leader, other, odd = run.roles()
+    _give_a_domain(run, odd)
+
+    def refused() -> set[tuple[str, ...] | None]:
+        parts = (one.gateways[0].parts for one in (leader, other))
+        return {None if one is None else one.access.link.state.other_domains for one in parts}
+
+    assert refused() == {("s3.test",)}
+
+    run.cluster.retire(odd)
+
+    run.until(lambda: refused() == {()})

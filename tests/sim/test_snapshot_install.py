@@ -1,0 +1,287 @@
+"""A copy of the catalog is installed under a gateway that reads."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from sos.base.errors import Corruption, Unavailable
+from sos.base.limits import KIB, MIB
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.environment import generation_directory
+from sos.cli.doctor import diagnose
+from sos.node.gateway import UseCases
+from sos.workers.snapshot_transfer import SnapshotServer
+from tests.support.crash.calls import Run, _read, _target
+from tests.support.node_sim.clients import etag_of
+from tests.support.node_sim.status import status, warnings
+
+_INSTALLED: Final = "core.snapshot.installed install"
+_GAP_S_MAX: Final = 1.0
+
+
+def _leave_behind(run: Run) -> None:
+    """``run.machine`` lives on, cut off while the others write more than the log keeps."""
+    cluster, name = run.cluster, run.machine.name
+    cluster.heal(cluster.machines.keys() - {name})
+    run.until(lambda: cluster.leader() not in (None, run.machine))
+    run.asked = cluster.leader()
+    for number in range(150):
+        run.put(f"missed-{number % 3}", 9_000)
+    cluster.world.run_for(3.0)
+    run.asked = None
+
+
+async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: UseCases) -> str:
+    """The ETag of the bytes of a GET whose client takes the first piece, and the others after ``go_on``."""
+    found = await cases.objects.find(_target(key), with_body=True)
+    assert not isinstance(found, Rejection)
+    data = b""
+    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+        async for chunk in chunks:
+            data += chunk
+            begun.append(len(data))
+            await go_on.wait()
+    return etag_of(data)
+
+
+def test_views_and_streams_outlast_the_catalog_that_they_began_in(run: Run) -> None:
+    """Scenario 97; P7, P8: also when its files are gone, and the object that streams was replaced."""
+    cluster, machine, world = run.cluster, run.machine, run.cluster.world
+    run.put("large", 3 * MIB)
+    run.until(cluster.is_whole)
+    gateway, streamed = machine.gateways[0], run.stored["large"]
+    assert gateway.parts is not None
+    go_on, begun = asyncio.Event(), list[int]()
+    stream = cluster.call(partial(_read_slowly, "large", go_on, begun), gateway)
+    run.until(lambda: bool(begun))
+    with gateway.parts.access._reader.view() as view:
+        index, old = view.applied_index, view.generation
+        _leave_behind(run)
+        cluster.heal()
+        run.until(lambda: world.counts[_INSTALLED] == 1)
+        run.put("large", 100)
+        run.until(lambda: not generation_directory(machine.catalog.directory, old).exists())
+
+        assert view.applied_index == index
+        assert view.scan_digest() == view.digests().record_sum
+    assert begun[-1] < 3 * MIB
+    gateway.loop.call_soon(go_on.set)
+    run.until(lambda: bool(stream))
+
+    assert stream == [streamed]
+    assert machine.gateways[0] is gateway
+    run.check()
+
+
+def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
+    """Scenario 97; P8: nobody gets what the old catalog had, and the new one serves within a second."""
+    cluster, world, gateway = run.cluster, run.cluster.world, run.machine.gateways[0]
+    run.put("missed-0", 100)
+    assert run.ask(partial(_read, "missed-0")) == run.stored["missed-0"]
+    _leave_behind(run)
+    reads = []
+
+    def read() -> None:
+        reads.append(cluster.call(partial(_read, "missed-0"), gateway))
+
+    read()
+    cluster.heal()
+    while not world.counts[_INSTALLED] and len(reads) < 1000:
+        read()
+        world.run_for(0.02)
+    read()
+    world.run_for(_GAP_S_MAX)
+
+    assert world.counts[_INSTALLED] == 1
+    assert reads[-1] == [run.stored["missed-0"]]
+    run.until(lambda: all(reads))
+    answers = {answer for (answer,) in reads if not isinstance(answer, Unavailable)}
+    assert answers == {run.stored["missed-0"]}
+    assert run.machine.gateways[0] is gateway
+
+
+def test_a_source_that_lost_power_before_it_answered_is_asked_again(run: Run) -> None:
+    """P17, scenario 57: nothing tells of that on a connection that only waits; where it led again, the wait was ten minutes."""
+    cluster, world = run.cluster, run.cluster.world
+    _leave_behind(run)
+    source = cluster.leader()
+    assert source is not None
+    (third,) = (one for one in cluster.machines.values() if one not in (source, run.machine))
+    cluster.heal()
+    assert world.wait_for(lambda: world.counts["snapshot.copy.started"] > 0, 30.0, step_s=0.00001)
+
+    source.kill(power=True)
+    cluster.retire(third)  # so that no other leads
+
+    assert world.wait_for(lambda: world.counts[_INSTALLED] == 1, 15.0)
+
+
+def test_another_member_gives_the_copy_that_the_leader_cannot(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 51: a page of the leader's catalog has rotted that nothing else reads."""
+    cluster = run.cluster
+    _leave_behind(run)
+    leader, make = cluster.leader(), SnapshotServer._make
+    assert leader is not None
+
+    async def rotten(server: SnapshotServer, path: Path, member: NodeId) -> None:
+        if path.is_relative_to(leader.catalog.directory):
+            raise Unavailable("the copy failed: MDB_PAGE_NOTFOUND")
+        await make(server, path, member)
+
+    monkeypatch.setattr(SnapshotServer, "_make", rotten)
+    cluster.heal()
+    run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
+
+    assert cluster.leader() is leader
+    run.check()
+
+
+@pytest.fixture
+def thin_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A copy of the catalog comes in pieces of 4 KiB, ten a second."""
+    pieces = SnapshotServer._pieces
+
+    async def slowly(*arguments: Any) -> AsyncIterator[tuple[bytes, int]]:
+        async for piece in pieces(*arguments):
+            await asyncio.sleep(0.1)
+            yield piece
+
+    monkeypatch.setattr("sos.workers.snapshot_transfer.BLOCK_BYTES", 4 * KIB)
+    monkeypatch.setattr(SnapshotServer, "_pieces", slowly)
+
+
+@pytest.mark.usefixtures("thin_link")
+def test_every_node_shows_how_far_a_copy_is(run: Run) -> None:
+    """A large catalog takes hours, in which the member was only "not in sync"."""
+    cluster, name = run.cluster, run.machine.name
+    _leave_behind(run)
+    (third,) = (m for m in cluster.machines.values() if m not in (cluster.leader(), run.machine))
+
+    def row() -> dict[str, Any]:
+        return next(one for one in status(third)["members"] if one["name"] == name)
+
+    cluster.heal()
+    run.until(lambda: bool(row().get("catalog_copy")) and row()["catalog_copy"]["bytes_done"] > 0)
+    first = row()["catalog_copy"]
+    cluster.world.run_for(1.0)
+    later, eta_s, began = row()["catalog_copy"], row()["eta_s"], cluster.world.now
+
+    assert first["bytes_done"] < later["bytes_done"] < later["bytes_total"]
+    assert any(f"{name} is not in sync: a copy of" in one.what for one in diagnose(status(third)))
+    run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
+    assert cluster.world.now - began == pytest.approx(eta_s, abs=1.5)
+    run.until(lambda: row()["catalog_copy"] is None)
+
+
+@pytest.mark.usefixtures("thin_link")
+def test_member_add_shows_how_far_the_copy_is(run: Run) -> None:
+    """It said "0 of 160 log entries" all the time."""
+    cluster = run.cluster
+    for number in range(150):  # more than the log keeps
+        run.put(f"written-{number % 30}", 9_000)
+    cluster.world.run_for(3.0)
+    new = cluster.add("n4", "10.0.0.4")
+    new.start()
+    add = {"action": "add", "name": "n4", "address": str(new.config.node.address)}
+
+    said = cluster.change(add, seconds=3.0)
+
+    assert "MiB/s" in said["step"], said
+    assert said["eta_s"] > 0
+
+
+def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict[str, int]) -> None:
+    """Only its log knew why it stayed behind."""
+    _leave_behind(run)
+    free_bytes[run.machine.name] = 260 * KIB  # just above its floor
+    run.cluster.heal()
+
+    run.until(lambda: any("no room for a copy" in text for text in warnings(run.machine)))
+    leader = run.cluster.leader()
+    assert leader is not None
+    run.until(lambda: any("no room for a copy" in one.what for one in diagnose(status(leader))))
+    assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
+
+    free_bytes.clear()
+    run.check_everywhere()
+    assert not warnings(run.machine)
+
+
+def _rotten_copy(_: str) -> None:
+    raise Corruption("a page is of another time")
+
+
+async def _no_point(*_: Any) -> None:
+    return None
+
+
+@pytest.mark.parametrize(
+    ("name", "broken", "told"),
+    [
+        ("check_snapshot", _rotten_copy, "a page is of another time"),
+        ("SnapshotFetch._ask_point", _no_point, "did not give the log entries"),
+    ],
+    ids=["damaged", "detached"],
+)
+def test_a_copy_that_comes_and_is_of_no_use_is_told(
+    run: Run, monkeypatch: pytest.MonkeyPatch, name: str, broken: object, told: str
+) -> None:
+    """It came again and again, and the doctor said "wait"."""
+    _leave_behind(run)
+    leader = run.cluster.leader()
+    assert leader is not None
+
+    with monkeypatch.context() as patch:
+        patch.setattr(f"sos.cluster.schedulers.snapshot_install.{name}", broken)
+        run.cluster.heal()
+        run.until(lambda: any(told in one.what for one in diagnose(status(leader))))
+        assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
+
+    run.check_everywhere()
+    assert not warnings(run.machine)
+
+
+def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) -> None:
+    """P14: the room of a removed file comes back only then."""
+    _leave_behind(run)
+    run.cluster.heal()
+    run.until(lambda: run.cluster.world.counts[_INSTALLED] == 1)
+    run.cluster.world.run_for(0.05)
+
+    for gateway in run.machine.gateways.values():
+        assert gateway.parts is not None
+        with gateway.parts.access._reader.view() as view:
+            assert view.generation == gateway.parts.link.state.generation > 1
+
+
+def test_a_replaced_catalog_goes_although_the_first_attempt_fails(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 44: it stayed until the next start, also on a disk whose room it was written anew for."""
+    old = generation_directory(run.machine.catalog.directory, 1)
+    errors, rmtree = [OSError(errno.EMFILE, "Too many open files")], shutil.rmtree
+
+    def fail_once(path: Path, **options: Any) -> None:
+        if errors and path == old:
+            raise errors.pop()
+        rmtree(path, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", fail_once)
+    _leave_behind(run)
+
+    run.cluster.heal()
+
+    run.until(lambda: not errors)
+    run.until(lambda: not old.exists())

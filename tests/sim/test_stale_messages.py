@@ -1,0 +1,71 @@
+"""Words that are older than what their reader knows by now."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from sos.catalog.schema.model import AccessKeyId, StoredHeaders
+from sos.service.requests import PutRequest, Target
+from tests.support.node_sim.clients import BUCKET, Body, body_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.schedule import listening
+
+_PATIENCE_S = 60.0
+
+
+def _put(cluster: Cluster, number: int, at: Machine | None = None) -> list[Any]:
+    key = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=f"k{number}")
+    request = PutRequest(target=key, headers=StoredHeaders(content_type="a/b"))
+    body = Body(body_of(1, 100), 0.0, tells_length=True)
+    gateway = None if at is None else next(iter(at.gateways.values()))
+    return cluster.call(lambda cases: cases.objects.put(request, body), gateway)
+
+
+def _is_fetching(machine: Machine) -> bool:
+    return machine.member is not None and machine.member.snapshots.is_running
+
+
+def _leads(machine: Machine) -> bool:
+    return machine.member is not None and machine.member.raft.is_leader
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
+    """P11: a member catches up by a copy of the catalog from one that hands over, and hears the new leader late."""
+    cluster = Cluster(seed)
+    world = cluster.world
+    try:
+        with listening(cluster):
+            cluster.start()
+            assert world.wait_for(cluster.is_whole, _PATIENCE_S)
+            made = cluster.call(lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+            assert world.wait_for(lambda: bool(made), _PATIENCE_S)
+            old = cluster.leader()
+            assert old is not None
+            new, late = (one for one in cluster.machines.values() if one is not old)
+            late.kill()
+            for number in range(150):  # more than the log keeps
+                answers = _put(cluster, number)
+                assert world.wait_for(lambda answers=answers: bool(answers), _PATIENCE_S)  # type: ignore[misc]
+            late.start()
+            assert world.wait_for(lambda: _is_fetching(late), 20.0, 0.0005)
+            assert old.member is not None
+            # An upgrade: it hands over, stops, starts.
+            old.member.raft.transfer_leadership(new.node_id)
+            assert world.wait_for(lambda: _leads(new), 5.0, 0.0005)
+            old.kill()
+            world.at(0.3, old.start)
+            lossy = (new.name, late.name)
+            cluster.streams.cut.add(lossy)
+            for number in range(30):
+                _put(cluster, 1000 + number, new)
+                world.run_for(0.02)
+            cluster.streams.mend({lossy})  # all is sent again
+
+            assert world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            cluster.watch.check()
+    finally:
+        cluster.close()

@@ -1,0 +1,16 @@
+"""The history that the checkers judge: the product's own (``sos/tools/prove/history.py``)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from sos.tools.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups, to_json
+from sos.tools.prove.model import verdict
+
+__all__ = ["ANY", "NONE", "READS", "WRITES", "Kind", "Op", "groups", "verdict", "write_history"]
+
+
+def write_history(path: Path, ops: Iterable[Op]) -> None:
+    """JSON lines, so that a failed run can be judged again."""
+    path.write_text("".join(to_json(op) + "\n" for op in ops))

@@ -1,0 +1,23 @@
+"""One verdict over a history, the same in simulation and on real nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from sos.tools.prove.total_order import finds_order
+from tests.support.checkers import linearizability, witness
+from tests.support.checkers.history import Kind, Op
+
+
+def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
+    """Promise and what broke it: "P2", "P6" or "P8"; "load" where too many orders are possible to decide at all."""
+    report = linearizability.check(ops)
+    for group, culprit in report.violations:
+        yield "P6" if culprit.kind is Kind.LIST else "P2", linearizability.explain(group, culprit)
+    for group in report.undecided:
+        if finds_order(group):
+            continue
+        keys = sorted({key for op in group for key in op.touched()})
+        yield "load", f"{len(group)} operations on {', '.join(keys[:5])} are too hard to judge"
+    for problem in witness.freshness(ops):
+        yield "P8", problem

@@ -1,0 +1,361 @@
+"""Three real nodes from the real command line: started, watched, killed, paused and restarted by pid.
+
+Every wait is for a condition, with a deadline; a wait that fails shows the ends of the nodes' logs.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, TypeVar
+
+from sos.tools.prove import processes
+from sos.tools.prove.processes import child_pids, is_alive
+from tests.support.cluster.fork_server import FORK_SERVERS, Copy
+from tests.support.faults.points import armed
+from tests.support.unreached import Unreached
+
+__all__ = ["Cluster", "TestNode", "child_pids", "command_line", "free_ports", "is_alive", "rests_s"]
+
+Found = TypeVar("Found")
+REPOSITORY: Final = Path(__file__).parents[3]
+CLUSTER_KEY: Final = "test-cluster-key-0123456789"
+ROOT_ACCESS_KEY: Final = "SOSTESTROOTKEY"
+ROOT_SECRET_KEY: Final = "test-root-secret-key-0123456789"
+READY_S: Final = 40.0  # eight test runs may share two cores
+# Tests spoil the disk of one node many times a minute.
+_TEST_MODE: Final = {
+    "SOS_TEST_MODE": "1",
+    "SOS_TEST_ALONE_S": "0.1",
+    "SOS_TEST_DISK_CALM_S": "0.001",
+}
+
+
+def own_ports() -> tuple[int, int]:
+    """First and last. ``SOS_TEST_PORTS=FIRST-LAST`` narrows them: test runs side by side must not draw the same port."""
+    first, _, last = os.environ.get("SOS_TEST_PORTS", "10000-32760").partition("-")
+    return int(first), int(last)
+
+
+def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:
+    """As ``processes.free_ports``, among the own ones."""
+    first, last = own_ports()
+    return processes.free_ports(count, in_a_row=in_a_row, beside=beside, first=first, last=last)
+
+
+def free_demo_ports() -> tuple[int, int]:
+    """The first S3 port and the first admin port of a `sos demo`, which counts up from each for its three nodes."""
+    (first,) = free_ports(1, in_a_row=6)
+    return first, first + 3
+
+
+def rests_s() -> Iterator[float]:
+    """Between two looks at a condition: fifty questions a second take a third of a core from the nodes."""
+    rest_s = 0.02
+    while True:
+        yield rest_s
+        rest_s = min(rest_s * 1.2, 0.1)
+
+
+@dataclass(kw_only=True)
+class TestNode:
+    """One node's ports, files and supervisor process."""
+
+    __test__ = False
+
+    name: str
+    data: Path
+    node_port: int
+    s3_port: int
+    admin_port: int
+    environment: dict[str, str] = field(default_factory=dict)
+    flags: list[str] = field(default_factory=list)
+    origin: tuple[str, ...] = ()  # the flags that say whom it belongs to; default: the seed list
+    program: Path = REPOSITORY  # whose `sos` it runs
+    host: str = "127.0.0.1"
+    prefix: tuple[str, ...] = ()  # what its command begins with; becomes the node itself
+    process: subprocess.Popen[bytes] | Copy | None = None
+
+    @property
+    def log_path(self) -> Path:
+        return self.data.with_suffix(".log")
+
+    @property
+    def endpoint(self) -> str:
+        return f"http://{self.host}:{self.s3_port}"
+
+    def log_tail(self, count: int = 30) -> str:
+        if not self.log_path.exists():
+            return ""
+        return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-count:])
+
+    def log_alarms(self, count: int = 5) -> str:
+        """The last lines that are no routine."""
+        lines = self.log_path.read_text(errors="replace").splitlines()
+        return "\n".join([line for line in lines if '"level": "info"' not in line][-count:])
+
+    # --- admin ------------------------------------------------------------------------------------
+    def admin(self, path: str, *, timeout_s: float = 10.0) -> tuple[int, str]:
+        """Status code and body of a GET; (0, reason) when nobody answers."""
+        connection = http.client.HTTPConnection(self.host, self.admin_port, timeout=timeout_s)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except (OSError, http.client.HTTPException) as error:
+            return 0, repr(error)
+        finally:
+            connection.close()
+
+    def answers_admin(self, *, timeout_s: float) -> bool:
+        """Whether anybody answers on the admin port in time."""
+        return self.admin("/healthz", timeout_s=timeout_s)[0] != 0
+
+    def is_ready(self) -> bool:
+        return self.admin("/readyz", timeout_s=5.0)[0] == 200
+
+    def status(self) -> dict[str, Any] | None:
+        """The JSON of /status; None when nobody answers."""
+        code, body = self.admin("/status")
+        if code != 200:
+            return None
+        document: dict[str, Any] = json.loads(body)
+        return document
+
+    # --- processes --------------------------------------------------------------------------------
+    def children(self) -> dict[str, int]:
+        """Pids of the node's processes by module and number: "core", "gateway-0" ... (from /proc)."""
+        if self.process is None:
+            return {}
+        found: dict[str, int] = {}
+        gateways = 0
+        for pid in child_pids(self.process.pid):
+            command = command_line(pid)
+            if {"sos.core", "sos.node.core_main"} & {*command}:
+                found["core"] = pid
+            elif {"sos.gateway", "sos.node.gateway"} & {*command}:
+                found[f"gateway-{gateways}"] = pid
+                gateways += 1
+        return found
+
+    def signal_children(self, number: int) -> None:
+        """Send a signal to every process of the node, the supervisor included (SIGSTOP, SIGCONT)."""
+        assert self.process is not None
+        for pid in [self.process.pid, *self.children().values()]:
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    def kill(self) -> None:
+        """kill -9 of the supervisor; its children must not outlive it."""
+        assert self.process is not None
+        children = child_pids(self.process.pid)
+        self.process.kill()
+        self.process.wait()
+        self.process = None
+        end = time.monotonic() + 5
+        while any(is_alive(pid) for pid in children):
+            assert time.monotonic() < end, f"children outlived their parent: {children}"
+            time.sleep(0.005)
+
+
+def command_line(pid: int) -> list[str]:
+    """Its words, and its name in the process table: a copy of another process has that one's words."""
+    try:
+        words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        return [*words, Path(f"/proc/{pid}/comm").read_text().strip()]
+    except OSError:
+        return []
+
+
+class Cluster:
+    """``count`` nodes; nothing runs until ``start``. A context manager that ends every process."""
+
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        count: int = 3,
+        environment: Mapping[str, str] | None = None,
+        flags: Sequence[str] = (),
+        test_mode: bool = True,
+    ) -> None:
+        self.directory = directory
+        node_ports = free_ports(count, in_a_row=2)
+        others = free_ports(2 * count, beside=node_ports)
+        self.nodes = [
+            TestNode(
+                name=f"n{number + 1}",
+                data=directory / f"n{number + 1}",
+                node_port=node_ports[number],
+                s3_port=others[2 * number],
+                admin_port=others[2 * number + 1],
+                flags=list(flags),
+            )
+            for number in range(count)
+        ]
+        self._founders = list(self.nodes)
+        self.variables = {
+            "SOS_CLUSTER_KEY": CLUSTER_KEY,
+            "SOS_ROOT_ACCESS_KEY": ROOT_ACCESS_KEY,
+            "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY,
+            **(_TEST_MODE if test_mode else {}),
+            **(environment or {}),
+        }
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        if error is not None:
+            sys.stderr.write(self.describe())
+        for node in self.nodes:
+            if node.process is not None:
+                node.signal_children(signal.SIGCONT)
+                node.kill()
+
+    # --- life -------------------------------------------------------------------------------------
+    @property
+    def seeds(self) -> str:
+        """The seed list: the first members with their addresses."""
+        return ",".join(f"{n.name}={n.host}:{n.node_port}" for n in self._founders)
+
+    def arguments(self, node: TestNode) -> list[str]:
+        """Of the `sos` that starts ``node``."""
+        return [
+            *("serve", "--data", str(node.data), "--name", node.name),
+            *(node.origin or ("--seeds", self.seeds)),
+            *("--s3", f"{node.host}:{node.s3_port}", "--admin", f"{node.host}:{node.admin_port}"),
+            *("--gateways", os.environ.get("SOS_TEST_GATEWAYS", "1"), *node.flags),
+        ]
+
+    def new_node(self, name: str, *, join: Sequence[TestNode]) -> TestNode:
+        """One more node, which asks ``join`` to be admitted; not started."""
+        (port,) = free_ports(1, in_a_row=2)
+        s3_port, admin_port = free_ports(2, beside=[port])
+        addresses = ",".join(f"{node.host}:{node.node_port}" for node in join)
+        node = TestNode(
+            name=name,
+            data=self.directory / name,
+            node_port=port,
+            s3_port=s3_port,
+            admin_port=admin_port,
+            origin=("--join", addresses, "--listen", f"127.0.0.1:{port}"),
+        )
+        self.nodes.append(node)
+        return node
+
+    def environment(self, node: TestNode) -> dict[str, str]:
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("SOS_")}
+        made = {**inherited, **self.variables, **node.environment}
+        if "SOS_FAILPOINTS" in made:
+            made["SOS_FAILPOINTS"] = armed(made["SOS_FAILPOINTS"])
+        return made
+
+    def start_node(self, node: TestNode) -> None:
+        """Start one node and do not wait."""
+        assert node.process is None
+        node.data.parent.mkdir(parents=True, exist_ok=True)
+        arguments, variables = self.arguments(node), self.environment(node)
+        if FORK_SERVERS.are_used and not node.prefix and node.program == REPOSITORY:
+            node.log_path.touch()
+            node.process = FORK_SERVERS.of(node.name).start(arguments, variables, node.log_path)
+            return
+        with node.log_path.open("ab") as log:
+            node.process = subprocess.Popen(
+                [*node.prefix, sys.executable, "-m", "sos", *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=node.program,
+                env=variables,
+            )
+
+    def start(self, *, ready_s: float = READY_S) -> None:
+        """Start all nodes and wait until each serves linearizable requests."""
+        for node in self.nodes:
+            self.start_node(node)
+        self.wait_ready(deadline_s=ready_s)
+
+    def stop_node(self, node: TestNode, *, deadline_s: float = 15.0) -> int:
+        """SIGTERM; the exit code."""
+        assert node.process is not None
+        node.process.terminate()
+        code = node.process.wait(timeout=deadline_s)
+        node.process = None
+        return code
+
+    def wait_ready(
+        self, nodes: Sequence[TestNode] | None = None, *, deadline_s: float = READY_S
+    ) -> None:
+        """Wait until every one of ``nodes`` (all) answers /readyz with 200."""
+        for node in nodes or self.nodes:
+            self.wait(node.is_ready, f"{node.name} is ready", deadline_s=deadline_s)
+
+    def leader(self, *, deadline_s: float = 20.0) -> TestNode:
+        """The node that a majority's status calls leader."""
+
+        def find() -> TestNode | None:
+            for node in self.nodes:
+                if node.process is None:
+                    continue
+                status = node.status()
+                if status is not None and status["leader"] == status["node"] and status["ready"]:
+                    return node
+            return None
+
+        return self.wait(find, "there is a leader", deadline_s=deadline_s)
+
+    def wait(
+        self, condition: Callable[[], Found | None], what: str, *, deadline_s: float = 20.0
+    ) -> Found:
+        """The first true value of ``condition``. Raises: Unreached with logs at the deadline."""
+        end = time.monotonic() + deadline_s
+        rests = rests_s()
+        while True:
+            value = condition()
+            if value:
+                return value
+            for node in self.nodes:
+                if node.process is not None and node.process.poll() is not None:
+                    code = node.process.returncode
+                    raise Unreached(f"{node.name} ended with {code}\n{node.log_tail()}")
+            if time.monotonic() >= end:
+                raise Unreached(f"not within {deadline_s} s: {what}\n{self.describe()}")
+            time.sleep(next(rests))
+
+    def wait_in_sync(self, *, deadline_s: float = 60.0) -> None:
+        """Wait until the leader calls every member in sync."""
+
+        def all_in_sync() -> bool:
+            status = self.leader().status()
+            return status is not None and all(m["in_sync"] for m in status["members"])
+
+        self.wait(all_in_sync, "every member is in sync", deadline_s=deadline_s)
+
+    @contextmanager
+    def paused(self, node: TestNode) -> Iterator[None]:
+        """SIGSTOP of every process of ``node`` meanwhile."""
+        node.signal_children(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            node.signal_children(signal.SIGCONT)
+
+    def describe(self) -> str:
+        """The ends of all logs."""
+        return "".join(f"--- {node.name}\n{node.log_tail()}\n" for node in self.nodes)

@@ -1,0 +1,23 @@
+"""The source of released commits, for nodes that run beside those of this tree."""
+
+import os
+import subprocess
+
+import pytest
+
+from tests.support.cluster.nodes import REPOSITORY
+
+RELEASE_0_2_0 = "2832716"
+
+
+def checkout(commit, tree):
+    """Unpack the package of ``commit`` into ``tree``. Skips the test in a clone that lacks it."""
+    archive = ["git", "-C", str(REPOSITORY), "archive", commit, "sos"]
+    try:
+        packed = subprocess.run(archive, capture_output=True, check=True)
+        subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
+            pytest.fail(f"commit {commit} is not here: `git fetch --unshallow`")
+        pytest.skip(f"commit {commit} is not here: {error}")
+    return tree

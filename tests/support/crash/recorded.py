@@ -1,0 +1,203 @@
+"""The program whose system calls are recorded: whole nodes on real files, through every path that writes.
+
+``python -m tests.support.crash.recorded DIR``: one process, virtual time, no threads, so that the order of its calls is the order
+of events. What nodes promise to others leaves as a line on standard output, and so stands among the calls.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import shutil
+import sys
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+from typing import Any, cast
+
+from sos.catalog.schema.commands import ReportHolders
+from sos.catalog.schema.model import AccessKeyId, BlobBody, Stored, StoredHeaders, WriteCondition
+from sos.catalog.store.apply import Entry
+from sos.host.disk import SystemDisk
+from sos.node.gateway import UseCases
+from sos.raft import messages as m
+from sos.service.requests import PutRequest, Target
+from tests.support.crash.uploads import upload
+from tests.support.faults.simdisk import SimDisk
+from tests.support.node_sim.checks import Watch
+from tests.support.node_sim.clients import Body, body_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.machine import Machine
+
+BUCKET = "bucket"
+_HEADERS = StoredHeaders()
+
+
+def mark(*words: object) -> None:
+    """A line among the recorded calls."""
+    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+
+
+class HardDisk(SystemDisk):
+    """Real files, with what a machine of the simulation asks of its disk."""
+
+    def has_pending(self, path: str) -> bool:
+        return True
+
+    def open_directory(self, path: str) -> AbstractContextManager[None]:
+        return nullcontext()  # no sync fails here
+
+    def power_loss(self, rng: object) -> None:
+        """Only a machine that is wiped afterwards loses its power here."""
+
+
+class RealMachine(Machine):
+    """A machine whose files are real."""
+
+    def _make_disk(self) -> None:
+        data = Path(self.config.node.data)
+        if data.exists():
+            shutil.rmtree(data)
+        data.mkdir()
+        self.disk = cast(SimDisk, HardDisk())
+
+    def write_back(self) -> None:
+        """The recording has what was synced, and nothing else."""
+
+    def moves(self, old: str, new: str) -> None:
+        if new.startswith(f"{self.blobs}/tmp/"):
+            mark("dropped", self.name, old.rpartition("/")[2])
+
+
+class Marks(Watch):
+    """Says what nodes promise, at the moment when the promise leaves."""
+
+    def opened(self, machine: Machine) -> None:
+        mark("formed", machine.name, machine.node_id)
+
+    def applied(
+        self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
+    ) -> None:
+        mark("applied", machine.name, entry.index, chain.hex())
+        super().applied(machine, entry, results, chain)
+
+    def _check_durable(self, entry: Entry, majority: int) -> None:
+        """The states tell."""
+
+    def _check_blob(self, body: BlobBody, majority: int, index: int) -> None:
+        holders = [node.partition("@")[0] for node in body.holders]
+        mark("named", body.blob.hex(), body.size_bytes, *holders)
+
+    def _check_report(self, report: ReportHolders) -> None:
+        for blob in report.gained:
+            mark("gained", report.node.partition("@")[0], blob.hex())
+
+    def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
+        if frame[:1] == m.APP_BYTE:
+            return
+        message = m.decode(frame)
+        if isinstance(message, m.Vote):
+            mark("voted", machine.name, message.term, peer)
+        elif isinstance(message, m.RequestVote):
+            mark("voted", machine.name, message.term, machine.node_id)
+        elif isinstance(message, m.AppendReply) and message.success:
+            mark("holds", machine.name, message.next_index - 1, message.term)
+
+
+class RealCluster(Cluster):
+    machine_type = RealMachine
+    watch_type = Marks
+
+
+class Paths:
+    """One path after the other; ``mark path NAME NODE...`` begins one, whose states on these nodes are tried."""
+
+    def __init__(self, directory: str, seed: int) -> None:
+        self.cluster = RealCluster(seed, home=Path(directory))
+        self._chance = random.Random(seed)  # other sizes give other states
+        self._numbers = 0
+
+    def run(self) -> None:
+        cluster = self.cluster
+        mark("path", "first_start", "n1")
+        cluster.start()
+        self._until(cluster.is_serving)
+        self._until(cluster.is_whole)
+        self._ask("n1", lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+        mark("path", "put", "n1", "n2")  # as coordinator, and as replica
+        for size in (100, 17_000, 600_000):
+            self._put("n1", "key", size)
+        mark("path", "segments", "n2")
+        for number in range(40):
+            self._put("n1", f"inline-{number % 3}", 5_000)
+        mark("path", "multipart", "n1")
+        answer = upload(lambda ask: self._ask("n1", ask), self._target("parts"))
+        assert isinstance(answer, Stored), answer
+        mark("path", "delete", "n2")
+        self._delete("n2", "parts")
+        self._delete("n1", "key")
+        cluster.world.run_for(6.0)
+        mark("path", "vote", "n1", "n2", "n3")
+        self._hand_over()
+        mark("path", "resync", "n3")
+        cluster.machines["n3"].kill()
+        for number in range(3):
+            self._put("n1", f"owed-{number}", 20_000)
+        cluster.machines["n3"].start()
+        self._until(cluster.is_whole)
+        mark("path", "snapshot", "n3", "n1")
+        cluster.machines["n3"].kill()
+        for number in range(120):
+            self._put("n1", f"inline-{number % 3}", 9_000)
+        cluster.world.run_for(3.0)
+        mark("path", "install", "n3", "n1")
+        cluster.machines["n3"].start()
+        self._until(cluster.is_whole)
+        mark("path", "members", "n1")
+        cluster.machines["n3"].wipe()
+        mark("wiped", "n3")
+        cluster.machines["n3"].start()
+        self._until(cluster.is_whole)
+        mark("path", "end")
+
+    def _until(self, condition: Callable[[], bool]) -> None:
+        assert self.cluster.world.wait_for(condition, 120.0), self.cluster.standing()
+        self.cluster.watch.check()
+
+    def _ask(self, name: str, ask: Callable[[UseCases], Any]) -> Any:
+        """The answer of a use case at ``name``."""
+        gateway = next(one for one in self.cluster.serving() if one.machine.name == name)
+        answers = self.cluster.call(ask, gateway)
+        self._until(lambda: bool(answers))
+        return answers[0]
+
+    def _target(self, key: str) -> Target:
+        return Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=key)
+
+    def _body(self, size: int) -> Body:
+        self._numbers += 1
+        size -= self._chance.randrange(size // 10)
+        return Body(body_of(self._numbers, size), 0.0, tells_length=True)
+
+    def _put(self, name: str, key: str, size: int) -> None:
+        request = PutRequest(target=self._target(key), headers=_HEADERS)
+        self._ask(name, lambda cases: cases.objects.put(request, self._body(size)))
+
+    def _delete(self, name: str, key: str) -> None:
+        target = self._target(key)
+        self._ask(name, lambda cases: cases.objects.delete(target, WriteCondition()))
+
+    def _hand_over(self) -> None:
+        leader = self.cluster.leader()
+        assert leader is not None
+        assert leader.member is not None
+        assert leader.member.raft.transfer_leadership()
+        self._until(lambda: self.cluster.leader() not in (None, leader))
+
+
+def main() -> None:
+    Paths(sys.argv[1], int(sys.argv[2])).run()
+
+
+if __name__ == "__main__":
+    main()

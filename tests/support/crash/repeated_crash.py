@@ -1,0 +1,56 @@
+"""The power goes again while a node recovers: its start is recorded, and has crash states of its own.
+
+``python -m tests.support.crash.repeated_crash DIR`` is the program that is recorded: a start on each ``DIR/N``, which has to keep ``DIR/N.json``.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from pathlib import Path
+
+from tests.support.crash.enumeration import Directory, State
+from tests.support.crash.recording import record
+from tests.support.crash.recovery import Promises, recover
+from tests.support.crash.stage import Stage
+
+
+def states_of_recovery(
+    crashed: Sequence[tuple[State, Promises]], home: Path, rng: random.Random
+) -> Iterator[tuple[State, Promises]]:
+    """Whatever a second crash may leave of each of ``crashed``, on which a start must succeed; equal states come once."""
+    with tempfile.TemporaryDirectory(dir=home) as temporary:
+        nodes = Path(temporary) / "nodes"
+        nodes.mkdir()
+        for number, (state, promises) in enumerate(crashed):
+            Stage(nodes / str(number)).become(state)
+            (nodes / f"{number}.json").write_text(promises.as_json())
+        operations = record("tests.support.crash.repeated_crash", nodes, Path(temporary) / "calls")
+    for name, own in groupby(operations, key=lambda operation: operation.path.partition("/")[0]):
+        first, promises = crashed[int(name)]
+        directory, seen = Directory.after(first), {first.key}
+        found: list[State] = []
+        for operation in own:
+            if operation.kind == "sync":
+                found += [make() for make in directory.states(rng)]
+            directory.replay(operation.inside())
+            if operation.kind != "sync":
+                found.append(directory.as_it_is())
+        found += [make() for make in directory.states(rng)]
+        for state in found:
+            if state.key not in seen:
+                seen.add(state.key)
+                yield replace(state, kind="twice"), promises
+
+
+def main() -> None:
+    for told in sorted(Path(sys.argv[1]).glob("*.json")):
+        recover(str(told.with_suffix("")), Promises.from_json(told.read_text()))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,45 @@
+"""A multipart upload whose object consists of the first of two parts, so that the other one goes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from sos.catalog.schema.commands import ListedPart
+from sos.catalog.schema.model import StoredHeaders, WriteCondition
+from sos.catalog.schema.results import UploadCreated
+from sos.node.gateway import UseCases
+from sos.service.requests import CompleteRequest, CreateUploadRequest, Target
+from tests.support.node_sim.clients import Body, body_of, etag_of
+
+_PART_BYTES: Final = 30_000
+
+
+def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> Any:
+    """The answer to Complete, or to the step that failed. ``ask``: the answer of a use case at some gateway."""
+    data = body_of(0, _PART_BYTES)
+    created = ask(
+        lambda cases: cases.uploads.create(
+            CreateUploadRequest(target, StoredHeaders(), None, composite=False)
+        )
+    )
+    if not isinstance(created, UploadCreated):
+        return created
+    found = ask(lambda cases: cases.uploads.find(target, created.upload))
+    for number in (1, 2):
+
+        def put_part(cases: UseCases, number: int = number) -> Any:
+            body = Body(data, 0.0, tells_length=True)
+            return cases.uploads.put_part(target, found, number, body, is_checksum_sent=False)
+
+        ask(put_part)
+    complete = CompleteRequest(
+        target=target,
+        upload=created.upload,
+        parts=(ListedPart(number=1, etag=etag_of(data)),),
+        condition=WriteCondition(),
+        checksum=None,
+        composite=None,
+        size_bytes=None,
+    )
+    return ask(lambda cases: cases.uploads.complete(complete))

@@ -1,0 +1,25 @@
+"""Another process that reads a catalog: LMDB tells its readers apart by their process ids."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+
+@contextmanager
+def reading(path: Path) -> Iterator[subprocess.Popen[str]]:
+    """A process that holds a view."""
+    script = (
+        "import sys; from sos.catalog.store.reader import CatalogReader;"
+        "view = CatalogReader(sys.argv[1]).view(); print('open', flush=True); sys.stdin.read()"
+    )
+    command = [sys.executable, "-c", script, str(path)]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as reader:
+        assert reader.stdout is not None
+        assert reader.stdout.readline() == "open\n"
+        yield reader

@@ -1,0 +1,209 @@
+"""``Links`` made of a bridge and one cable per node: real packets, lost, late and out of order.
+
+Every node has a network namespace with one address; the bridge stands in a namespace that the test steps into
+(``entered``), so that clients reach every node whatever is cut between nodes.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import count
+from typing import Any, Final
+
+from tests.support.faults.links import Direction, NetworkFault, Place
+from tests.support.faults.netns import NetworkNamespace
+from tests.support.faults.packets import PacketHolder
+
+_SUBNET: Final = "10.97.0"
+_CLIENTS: Final = 254
+
+
+class Wires:
+    """A network for ``names``. ``close`` it when its nodes have ended."""
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self._switch = NetworkNamespace()
+        self._rooms: dict[str, NetworkNamespace] = {}
+        self._ports: dict[str, str] = {}
+        self._addresses: dict[str, str] = {}
+        self._serial = count(1)
+        self._open: list[NetworkFault] = []
+        run = self._switch.run
+        run("ip", "link", "add", "br0", "type", "bridge")
+        run("ip", "addr", "add", f"{_SUBNET}.{_CLIENTS}/24", "dev", "br0")
+        run("ip", "link", "set", "br0", "up")
+        for number, name in enumerate(names, start=1):
+            room = self._rooms[name] = NetworkNamespace()
+            port, address = f"port{number}", f"{_SUBNET}.{number}"
+            self._ports[name], self._addresses[name] = port, address
+            run(
+                "ip",
+                "link",
+                "add",
+                port,
+                "type",
+                "veth",
+                "peer",
+                "name",
+                "eth0",
+                "netns",
+                room.path,
+            )
+            run("ip", "link", "set", port, "master", "br0", "up")
+            room.run("ip", "addr", "add", f"{address}/24", "dev", "eth0")
+            room.run("ip", "link", "set", "eth0", "up")
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """This thread, and the threads and processes that it starts, stand where clients stand meanwhile."""
+        with self._switch.entered():
+            yield
+
+    def place(self, name: str) -> Place:
+        return Place(host=self._addresses[name], prefix=self._rooms[name].prefix)
+
+    def room(self, name: str) -> NetworkNamespace:
+        """The namespace of a node."""
+        return self._rooms[name]
+
+    # --- faults -----------------------------------------------------------------------------------
+    def cut(self, directions: Iterable[Direction]) -> NetworkFault:
+        return self._rules(directions, "drop")
+
+    def lose(self, directions: Iterable[Direction], *, percent: int) -> NetworkFault:
+        return self._rules(directions, "drop", f"numgen random mod 100 < {percent}")
+
+    def _rules(self, directions: Iterable[Direction], verdict: str, when: str = "") -> NetworkFault:
+        rules = []
+        for source, target in directions:
+            way = f'iifname "{self._ports[source]}" oifname "{self._ports[target]}"'
+            # Only what a node sent is a hit, not the kernel's own talk of addresses and neighbours.
+            rules.append(f"{way} ether type ip {when} counter {verdict}")
+            rules.append(f"{way} ether type != ip {when} {verdict}")
+        chain = "type filter hook forward priority 0 ;"
+        return self._kept(
+            _Table(self._switch, "bridge", f"fault{next(self._serial)}", chain, rules)
+        )
+
+    def delay(
+        self, directions: Iterable[Direction], *, delay_s: float, jitter_s: float
+    ) -> NetworkFault:
+        sources: dict[str, list[str]] = {}
+        for source, target in directions:
+            sources.setdefault(target, []).append(self._addresses[source])
+        held: list[NetworkFault] = []
+        for target, addresses in sources.items():
+            room, number = self._rooms[target], next(self._serial)
+            with room.entered():
+                held.append(PacketHolder(number, delay_s=delay_s, jitter_s=jitter_s))
+            held.append(_Queued(room, addresses, number))
+        return self._kept(_Together(held))
+
+    def narrow(self, name: str, *, bytes_s: int) -> NetworkFault:
+        return self._kept(_Narrowed(self._rooms[name], bytes_s))
+
+    def reset(self, one: str, other: str) -> int:
+        told = self._rooms[one].run("ss", "-K", "-H", "-t", "dst", self._addresses[other])
+        return len(told.splitlines())
+
+    def _kept(self, fault: NetworkFault) -> NetworkFault:
+        self._open.append(fault)
+        return fault
+
+    def close(self) -> None:
+        for fault in self._open:
+            fault.heal()
+        for namespace in (*self._rooms.values(), self._switch):
+            namespace.close()
+
+
+class _Table:
+    """One table of packet filter rules; their counters are its hits."""
+
+    def __init__(
+        self, where: NetworkNamespace, family: str, name: str, chain: str, rules: list[str]
+    ) -> None:
+        self._where = where
+        self._id = (family, name)
+        self._final: int | None = None
+        script = [f"add table {family} {name}", f"add chain {family} {name} ways {{ {chain} }}"]
+        script += [f"add rule {family} {name} ways {rule}" for rule in rules]
+        where.run("nft", "-f", "-", stdin="\n".join(script))
+
+    def hits(self) -> int:
+        if self._final is not None:
+            return self._final
+        told = json.loads(self._where.run("nft", "-j", "list", "table", *self._id))
+        return sum(packets for packets in _counters(told))
+
+    def heal(self) -> None:
+        if self._final is None:
+            self._final = self.hits()
+            self._where.run("nft", "delete", "table", *self._id)
+
+
+def _counters(document: Any) -> Iterator[int]:
+    if isinstance(document, list):
+        for item in document:
+            yield from _counters(item)
+    elif isinstance(document, dict):
+        for key, value in document.items():
+            if key == "counter":
+                yield int(value["packets"])
+            else:
+                yield from _counters(value)
+
+
+class _Narrowed:
+    """A token bucket at a node's cable."""
+
+    def __init__(self, room: NetworkNamespace, bytes_s: int) -> None:
+        self._room = room
+        self._final: int | None = None
+        rate = ("rate", f"{bytes_s}bps", "burst", "16kb", "latency", "400ms")
+        room.run("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *rate)
+
+    def hits(self) -> int:
+        if self._final is not None:
+            return self._final
+        told = json.loads(self._room.run("tc", "-s", "-j", "qdisc", "show", "dev", "eth0"))
+        return int(told[0]["overlimits"])
+
+    def heal(self) -> None:
+        if self._final is None:
+            self._final = self.hits()
+            self._room.run("tc", "qdisc", "del", "dev", "eth0", "root")
+
+
+class _Queued:
+    """Packets from some addresses wait in a queue. By iptables: not every kernel with queues has nft's rule for them."""
+
+    def __init__(self, room: NetworkNamespace, addresses: list[str], queue: int) -> None:
+        self._room = room
+        target = ("-j", "NFQUEUE", "--queue-num", str(queue), "--queue-bypass")
+        self._rules = [("INPUT", "-s", address, *target) for address in addresses]
+        for rule in self._rules:
+            room.run("iptables-legacy", "-w", "-A", *rule)
+
+    def hits(self) -> int:
+        return 0  # the holder of the queue counts
+
+    def heal(self) -> None:
+        while self._rules:
+            self._room.run("iptables-legacy", "-w", "-D", *self._rules.pop())
+
+
+class _Together:
+    """Several faults that are one."""
+
+    def __init__(self, parts: list[NetworkFault]) -> None:
+        self._parts = parts
+
+    def hits(self) -> int:
+        return sum(part.hits() for part in self._parts)
+
+    def heal(self) -> None:
+        for part in reversed(self._parts):
+            part.heal()

@@ -1,0 +1,107 @@
+"""Every decoder of bytes that another process of the cluster sends, as a function of bytes (``tests.support.fuzz.parsers``).
+
+Who sends them has proved the cluster's key, and may still run on broken memory, or another release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from sos.base.packing import PackingError
+from sos.blob.rpc import messages as blob_wire
+from sos.catalog.schema.codec import (
+    decode_command,
+    decode_entry,
+    decode_formation,
+    decode_member_list,
+    decode_result,
+    encode_command,
+)
+from sos.catalog.schema.model import NodeId
+from sos.cluster import messages
+from sos.cluster.bootstrap import formation_messages
+from sos.cluster.messages import AppKind, AppRefused
+from sos.link import protocol
+from sos.raft import messages as raft_messages
+from sos.raft.messages import MessageRefused
+from sos.s3.http.parser import WireError
+
+_PEER: Final = NodeId("n2@0000000000000002")
+# As ``sos.cluster.inbox`` reads them.
+_FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
+    AppKind.PROPOSALS: lambda fields: messages.check_rows(fields[0], middle_max=1 << 62),
+    AppKind.ANSWERS: lambda fields: messages.check_rows(fields[0], middle_max=255),
+    AppKind.REPORT: messages.check_report,
+    AppKind.DISK: messages.check_disk,
+    AppKind.LOG_END: messages.check_log_end,
+    AppKind.UNREACHED: messages.check_unreached,
+    AppKind.CATALOG_COPY: messages.check_catalog_copy,
+    AppKind.JOIN: lambda fields: messages.check_join(_PEER, fields),
+    AppKind.MEMBERS: messages.check_members,
+}
+
+
+def _raft(data: bytes) -> object:
+    """What is read is what would be sent."""
+    message = raft_messages.decode(data)
+    assert raft_messages.decode(raft_messages.encode(message)) == message
+    return message
+
+
+def _core(data: bytes) -> object:
+    kind, fields = messages.decode_app(data)
+    return kind, _FIELDS[kind](fields) if kind in _FIELDS else None
+
+
+def _blob(data: bytes) -> object:
+    """The first byte says which frame it is."""
+    decoders = (
+        blob_wire.decode_hello,
+        blob_wire.decode_request,
+        blob_wire.decode_answer,
+        blob_wire.decode_end,
+    )
+    return decoders[data[0] % len(decoders)](data[1:]) if data else None
+
+
+def _link(data: bytes) -> object:
+    kind, *fields = protocol.decode_body(data)
+    if kind == protocol.Kind.STATE:
+        return protocol.decode_state(fields)
+    if fields:
+        return protocol.check_operations(fields[0])
+    return kind
+
+
+def _catalog(data: bytes) -> object:
+    """The first byte says what it is. A command that is read is written alike, or in the form of its release."""
+    kind, data = data[:1], data[1:]
+    if kind == b"c":
+        command = decode_command(data)
+        assert decode_command(encode_command(command)) == command
+        return command
+    decoders = (decode_entry, decode_result, decode_member_list, decode_formation)
+    return decoders[kind[0] % len(decoders)](data) if kind else None
+
+
+def _refusing(decode: Callable[[bytes], object], *declared: type[Exception]) -> Any:
+    """``decode``, whose declared errors are refusals like those of a client's bytes."""
+
+    def read(data: bytes) -> object:
+        try:
+            return decode(data)
+        except declared as error:
+            raise WireError(str(error)) from error
+
+    return read
+
+
+DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
+    "frame_blob": _refusing(_blob, blob_wire.WireError),
+    "frame_catalog": _refusing(_catalog, PackingError),
+    "frame_core": _refusing(_core, AppRefused, PackingError),
+    "frame_formation": _refusing(formation_messages.decode, MessageRefused),
+    "frame_link": _refusing(_link, protocol.ProtocolError),
+    "frame_raft": _refusing(_raft, MessageRefused),
+}

@@ -1,0 +1,1 @@
+"""Explicit-state models of the member protocol; ``tests/unit/cluster/membership/test_model.py`` searches them."""

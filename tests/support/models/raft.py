@@ -1,0 +1,298 @@
+"""A Raft of a page, and the search over every interleaving of its steps.
+
+A call between two nodes is one step, so that what is in flight is either there or lost; a message that is lost is a
+step that is not taken, a node that is cut off is one that is not chosen, a lost acknowledgement is a replication
+without one. What a leader does with lists is not here: ``wipes`` and ``changes`` ask the product.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+from functools import cache
+from typing import Final, NamedTuple
+
+from sos.catalog.schema.model import NodeId
+from sos.cluster.membership.join_candidates import Newcomer
+from sos.raft.members import Member, MemberList
+
+PLACES: Final = (0, 1, 2)
+SEARCH_S_MAX: Final = 60.0  # for a hung search; the bounds of the instances end it long before
+
+LACKS: Final = "a leader lacks a committed entry"
+DIFFER: Final = "two commits differ"
+TWO_LEADERS: Final = "two leaders in one term"
+BLOCKED: Final = "blocked although all nodes run"
+
+Who = tuple[int, int]  # place, incarnation
+Listed = frozenset[Who]
+
+
+class Entry(NamedTuple):
+    """``listed``, ``leaving`` and ``moved``: of an entry that holds a member list. ``write``: of one that a client was promised."""
+
+    term: int
+    listed: Listed | None = None
+    leaving: Listed = frozenset()
+    moved: Listed = frozenset()
+    write: int = 0
+
+
+class Node(NamedTuple):
+    """``match``: on a leader, what each node acknowledged; None on the others."""
+
+    incarnation: int = 0
+    term: int = 0
+    log: tuple[Entry, ...] = ()
+    match: frozenset[tuple[Who, int]] | None = None
+
+
+class World(NamedTuple):
+    """``committed``: the longest log that was ever committed. ``led``: who led in which term. ``holders``: of the blob."""
+
+    nodes: tuple[Node, ...]
+    committed: tuple[Entry, ...] = ()
+    led: frozenset[tuple[int, Who]] = frozenset()
+    wipes_left: int = 0
+    writes_left: int = 0
+    holders: Listed = frozenset()
+
+
+Move = tuple[str, World, str]  # in words, the world after it, what is wrong with that
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Raft:
+    """The bounds of an instance (``places``: its first members), and mutants: rules that the product does not have."""
+
+    places: tuple[int, ...] = PLACES
+    terms: int = 2
+    counted_by_name: bool = False
+    unknown_refused: bool = False
+
+
+# --- a Raft of a page -------------------------------------------------------------------------------
+def who_is(world: World, place: int) -> Who:
+    return place, world.nodes[place].incarnation
+
+
+@cache
+def _founders(places: tuple[int, ...]) -> Listed:
+    return frozenset((place, 0) for place in places)
+
+
+def listed_in(rules: Raft, log: tuple[Entry, ...]) -> Listed:
+    for entry in reversed(log):
+        if entry.listed is not None:
+            return entry.listed
+    return _founders(rules.places)
+
+
+def _has_majority(rules: Raft, listed: Listed, having: set[Who]) -> bool:
+    if rules.counted_by_name:
+        count = len({place for place, _ in listed} & {place for place, _ in having})
+    else:
+        count = len(listed & having)
+    return count * 2 > len(listed)
+
+
+def commit_index(rules: Raft, world: World, place: int) -> int:
+    node = world.nodes[place]
+    assert node.match is not None
+    for index in range(len(node.log), 0, -1):
+        if node.log[index - 1].term != node.term:
+            break
+        having = {who for who, match in node.match if match >= index} | {who_is(world, place)}
+        if _has_majority(rules, listed_in(rules, node.log), having):
+            return index
+    return 0
+
+
+def with_node(world: World, place: int, node: Node) -> World:
+    return world._replace(nodes=(*world.nodes[:place], node, *world.nodes[place + 1 :]))
+
+
+def wiped(world: World, place: int) -> Move:
+    after = with_node(world, place, Node(world.nodes[place].incarnation + 1))
+    return f"n{place} is wiped", after._replace(wipes_left=world.wipes_left - 1), ""
+
+
+def log_end(log: tuple[Entry, ...]) -> tuple[int, int]:
+    return (log[-1].term if log else 0, len(log))
+
+
+def elect(
+    rules: Raft, world: World, place: int, voters: tuple[int, ...], term: int
+) -> World | None:
+    node, me = world.nodes[place], who_is(world, place)
+    if me not in listed_in(rules, node.log):
+        return None  # protocols.md 1.5
+    after, having = world, {me}
+    for voter in voters:
+        other = world.nodes[voter]
+        if other.term >= term or log_end(node.log) < log_end(other.log):
+            return None
+        if rules.unknown_refused and other.log and me not in listed_in(rules, other.log):
+            return None
+        after = with_node(after, voter, other._replace(term=term, match=None))
+        having.add(who_is(world, voter))
+    if not _has_majority(rules, listed_in(rules, node.log), having):
+        return None
+    leader = node._replace(term=term, log=(*node.log, Entry(term)), match=frozenset())
+    return with_node(after, place, leader)._replace(led=world.led | {(term, me)})
+
+
+def replicate(
+    world: World, leader: int, follower: int, *, acknowledged: bool, upto: int | None = None
+) -> World | None:
+    """``upto``: the last index that is sent; None: the whole log."""
+    node, other = world.nodes[leader], world.nodes[follower]
+    if node.match is None or other.term > node.term:
+        return None
+    if other.term == node.term and other.match is not None:
+        return None
+    sent = node.log[:upto]
+    log = other.log if other.log[: len(sent)] == sent else sent
+    after = with_node(world, follower, Node(other.incarnation, node.term, log))
+    if acknowledged:
+        match = dict(node.match)
+        match[who_is(world, follower)] = max(len(sent), match.get(who_is(world, follower), 0))
+        after = with_node(after, leader, node._replace(match=frozenset(match.items())))
+    return after
+
+
+def committing(rules: Raft, world: World, place: int) -> tuple[World, str]:
+    """The world with what its leader has committed by now, and what is wrong with that."""
+    node = world.nodes[place]
+    prefix = node.log[: commit_index(rules, world, place)]
+    shorter, longer = sorted((prefix, world.committed), key=len)
+    if longer[: len(shorter)] != shorter:
+        return world, DIFFER
+    return world._replace(committed=longer), ""
+
+
+def appending(rules: Raft, world: World, place: int, entry: Entry) -> tuple[World, str]:
+    node = world.nodes[place]
+    return committing(rules, with_node(world, place, node._replace(log=(*node.log, entry))), place)
+
+
+def elections(
+    rules: Raft, world: World, place: int, groups: list[tuple[int, ...]]
+) -> Iterator[Move]:
+    node = world.nodes[place]
+    for term in range(node.term + 1, rules.terms + 1):
+        for voters in groups:
+            after = elect(rules, world, place, voters, term)
+            if after is None:
+                continue
+            wrong = ""
+            if node.log[: len(world.committed)] != world.committed:
+                wrong = LACKS
+            elif any(other == term for other, _ in world.led):
+                wrong = TWO_LEADERS
+            after, differs = committing(rules, after, place)
+            yield f"n{place} is elected in term {term} by {voters}", after, wrong or differs
+
+
+# --- in the product's words -------------------------------------------------------------------------
+@cache
+def node_id(who: Who) -> NodeId:
+    return NodeId(f"n{who[0]}@{who[1]:016x}")
+
+
+def parse_node(node: str) -> Who:
+    name, _, incarnation = node.partition("@")
+    return int(name[1:]), int(incarnation, 16)
+
+
+def address_of(place: int, *, is_moved: bool = False) -> str:
+    return f"10.0.{int(is_moved)}.{place}:7000"
+
+
+@cache
+def member_list(
+    listed: Listed, leaving: Listed = frozenset(), moved: Listed = frozenset()
+) -> MemberList:
+    rows = [
+        Member(
+            node=node_id(who),
+            address=address_of(who[0], is_moved=who in moved),
+            leaving=who in leaving,
+        )
+        for who in listed
+    ]
+    return MemberList(members=tuple(sorted(rows, key=lambda row: row.node)))
+
+
+@cache
+def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> Newcomer:
+    return Newcomer(
+        node=node_id(who),
+        address=address_of(who[0], is_moved=is_moved),
+        blob_address="",
+        s3_address="",
+        asks=asks,
+        version="",
+    )
+
+
+# --- the search -------------------------------------------------------------------------------------
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Found:
+    """``wrong`` is empty when nothing was found; then ``is_complete`` tells whether all was searched.
+
+    ``lists``: the places of every list that was committed on some path.
+    """
+
+    wrong: str
+    path: tuple[str, ...]
+    states: int
+    is_complete: bool
+    lists: frozenset[tuple[int, ...]]
+
+
+def explore(
+    start: World,
+    steps: Callable[[World], Iterable[Move]],
+    comes_back: Callable[[World], bool] | None,
+    seconds_max: float,
+) -> Found:
+    """Breadth first, so that what is found is shortest. ``comes_back``: False of a dead end; None: not looked for."""
+    end = time.monotonic() + seconds_max
+    came: dict[World, tuple[World, str] | None] = {start: None}
+    front = [start]
+
+    def found(wrong: str, world: World = start, *, is_complete: bool = False) -> Found:
+        path: list[str] = []
+        step = came[world]
+        while step is not None:
+            path.append(step[1])
+            step = came[step[0]]
+        logs = {one.committed for one in came}
+        lists = {entry.listed for log in logs for entry in log if entry.listed is not None}
+        return Found(
+            wrong=wrong,
+            path=tuple(reversed(path)),
+            states=len(came),
+            is_complete=is_complete,
+            lists=frozenset(tuple(sorted(place for place, _ in listed)) for listed in lists),
+        )
+
+    while front:
+        following: list[World] = []
+        for world in front:
+            if time.monotonic() > end:
+                return found("")
+            if comes_back is not None and not comes_back(world):
+                return found(BLOCKED, world)
+            for label, after, wrong in steps(world):
+                # Before the look at ``came``: a sound step may have led to the same world.
+                if wrong:
+                    here = found(wrong, world)
+                    return replace(here, path=(*here.path, label))
+                if after not in came:
+                    came[after] = (world, label)
+                    following.append(after)
+        front = following
+    return found("", is_complete=True)

@@ -1,0 +1,896 @@
+"""The mutants: one deliberate bug each, with the tests that must catch it.
+
+``edits.py`` describes the pattern syntax. ``test_definitions.py`` fails when an edit no longer
+applies or a test no longer exists; update the mutant so that it injects the same bug.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from tests.support.mutants.edits import Edit, delete, insert_after, insert_before
+
+# The folders in tests/ that catch mutants, cheapest first.
+LAYERS: Final = ("unit", "property", "crash", "sim", "hostile", "integration", "prove")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mutant:
+    """A bug that is caught when one of its tests fails and names one of its ``promises``.
+
+    ``tests`` maps a layer to names of test functions, with pytest parameters where needed.
+    """
+
+    name: str
+    bug: str
+    promises: tuple[str, ...]
+    edits: list[Edit]
+    tests: dict[str, list[str]]
+    timeout_s: int = 180
+
+    @property
+    def layers(self) -> list[str]:
+        """The layers that must catch the bug, cheapest first."""
+        return sorted(self.tests, key=LAYERS.index)
+
+
+_RAFT_SIMULATION: Final = "test_no_promise_is_broken_under_faults[map]"
+_NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
+_PARTITIONED_CLUSTER: Final = "test_nodes_that_are_cut_off_tell_no_lie"
+_ELECTION: Final = "test_nobody_is_elected_who_lacks_what_was_acknowledged"
+
+MUTANTS: Final = (
+    # Quorums and durability
+    Mutant(
+        name="M1",
+        bug="The leader commits and acknowledges entries that only its own log holds.",
+        promises=("P1", "P10", "P12"),
+        edits=[
+            insert_after(
+                "RaftNode._turn",
+                "self._following.advance_commit()",
+                """
+                if core.is_leader():
+                    core.advance_commit(log.last_index)
+                """,
+            )
+        ],
+        tests={
+            "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
+            "sim": [_RAFT_SIMULATION],
+            "integration": ["test_one_log_is_no_write"],
+            "prove": [_PARTITIONED_CLUSTER],
+        },
+        timeout_s=300,  # `sos prove` finds this bug by chance, after a minute or two.
+    ),
+    Mutant(
+        name="M2",
+        bug="The leader counts its own copy before its journal is synced.",
+        promises=("P12",),
+        edits=[
+            delete("FileJournal.setRaftCommitIndex", "if ...: self.sync()"),
+            delete("Applying._apply_from", "self._log.sync()"),
+            delete("RaftNode._turn", "log.sync()"),
+        ],
+        tests={
+            "unit": ["test_commit_index_means_durable"],
+            "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
+            "sim": [_RAFT_SIMULATION],
+            "integration": ["test_a_leader_does_not_count_a_copy_that_its_disk_refuses"],
+        },
+    ),
+    Mutant(
+        name="M3",
+        bug="One copy out of three is a write quorum.",
+        promises=("P12",),
+        edits=[
+            Edit("write_quorum", "len(...) // 2 + 1", "1"),
+            # Gateways wait for this number of copies.
+            Edit("MemberList.blob_quorum", "self.majority", "1"),
+        ],
+        tests={
+            "unit": ["test_holders_are_counted_among_the_voters_at_apply"],
+            "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_one_copy_is_no_write"],
+        },
+    ),
+    Mutant(
+        name="M4",
+        bug="A blob copy counts when it is sent, before it is durable.",
+        promises=("P12",),
+        edits=[Edit("Upload.holds", "return ANY_stored", "return lane.is_alive or ANY_stored")],
+        tests={
+            "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_late_holder_is_reported"],
+        },
+    ),
+    Mutant(
+        name="M5",
+        bug="A blob's data is not synced.",
+        promises=("P1", "P12"),
+        edits=[delete("BlobSink._write_and_seal", "self._file.fsync()")],
+        tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M6",
+        bug="A blob's directory entry is not synced.",
+        promises=("P1", "P12"),
+        edits=[
+            Edit(
+                "BlobSink._write_and_seal",
+                "with disk.syncing_directory(...): ANY_body",
+                "if True: ANY_body",
+            )
+        ],
+        tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M7",
+        bug="The journal is not synced.",
+        promises=("P1", "P10", "P12"),
+        edits=[delete("SegmentStore._append", "segment.file.fdatasync()")],
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+    ),
+    Mutant(
+        name="M8",
+        bug="The directory entry of a new journal segment is not synced.",
+        promises=("P1", "P10", "P12"),
+        edits=[delete("SegmentStore._create_durable", "self._disk.fsync_directory(...)")],
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+    ),
+    Mutant(
+        name="M9",
+        bug="The vote file is not synced.",
+        promises=("P1", "P9"),
+        edits=[delete("VoteFile._replace", "file.fsync()")],
+        tests={"crash": ["test_every_crash_state_recovers"], "sim": [_RAFT_SIMULATION]},
+    ),
+    Mutant(
+        name="M10",
+        bug="The log is compacted beyond the catalog's durable index.",
+        promises=("P1", "P22"),
+        edits=[
+            Edit(
+                "CatalogStore.commit",
+                """
+                self._durable_index = ANY_index
+                self._state = ANY_state
+                """,
+                """
+                self._state = ANY_state
+                self._durable_index = ANY_index
+                """,
+            )
+        ],
+        tests={
+            "crash": ["test_every_crash_state_is_readable_and_whole"],
+            "sim": ["test_power_goes_right_after_the_log_was_compacted"],
+        },
+    ),
+    # Reads
+    Mutant(
+        name="M11",
+        bug="A GET reads the local catalog without a read barrier.",
+        promises=("P8", "P15"),
+        edits=[
+            Edit(
+                "CatalogAccess.read",
+                """
+                ANY_name = self.link.barrier()
+                barrier = ...
+                """,
+                'barrier = __import__("types").SimpleNamespace(generation=0, index=0)',
+            )
+        ],
+        tests={
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_without_a_majority_every_request_is_answered_in_time"],
+            "prove": [_PARTITIONED_CLUSTER],
+        },
+    ),
+    Mutant(
+        name="M12",
+        bug="A LIST reads the local catalog without a read barrier.",
+        promises=("P2", "P6", "P8", "P15"),
+        edits=[
+            Edit(
+                "BucketService.list_keys",
+                "await self._access.read(ANY_query)",
+                "self._access.peek(ANY_query)",
+            )
+        ],
+        tests={
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_without_a_majority_every_request_is_answered_in_time"],
+        },
+    ),
+    Mutant(
+        name="M13",
+        bug="A gateway reads before its view has reached the barrier's index.",
+        promises=("P2", "P6", "P8"),
+        edits=[
+            Edit("CatalogReader.view", "ANY_other and view.applied_index >= index", "ANY_other"),
+            # Otherwise the core applies the index before it replies.
+            Edit("Barriers.request", "index <= self._raft.applied_index", "index >= 0"),
+        ],
+        tests={
+            "unit": ["test_a_reader_never_answers_from_less"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_a_follower_shows_at_once_what_the_leader_acknowledged"],
+        },
+    ),
+    Mutant(
+        name="M14",
+        bug="A read barrier passes without a majority confirming the leader's term.",
+        promises=("P8", "P15"),
+        edits=[Edit("ReadRounds.is_confirmed", "count * 2 > ...", "count > 0")],
+        tests={
+            "unit": ["test_a_round_needs_a_majority_after_it_began"],
+            "sim": [_RAFT_SIMULATION],
+            "integration": ["test_a_leader_that_has_just_heard_its_majority_asks_again"],
+        },
+    ),
+    Mutant(
+        name="M15",
+        bug="A leader serves reads for a second after it last heard from a majority.",
+        promises=("P8", "P15"),
+        edits=[
+            insert_before(
+                "Barriers._turn_rounds",
+                "for peer in self._membership.connected_voters(): ...",
+                """
+                for peer in self._membership.voters - {self._membership.self_id}:
+                    if core.heard_s_ago(peer) < 1.0:
+                        rounds.answered(peer, seq, term)
+                """,
+            )
+        ],
+        tests={
+            "sim": [_RAFT_SIMULATION],
+            "integration": ["test_a_leader_that_has_just_heard_its_majority_asks_again"],
+        },
+    ),
+    # Disk errors
+    Mutant(
+        name="M16",
+        bug="A failed sync is retried.",
+        promises=("P19",),
+        edits=[
+            Edit(
+                "SystemFile.fdatasync",
+                "except OSError as error: ...",
+                "except OSError: os.fdatasync(self._fd)",
+            ),
+            # The simulation replaces the disk, so the journal must retry too.
+            Edit(
+                "SegmentStore._append",
+                "segment.file.fdatasync()",
+                """
+                try:
+                    ORIGINAL
+                except FatalStop:
+                    ORIGINAL
+                """,
+            ),
+        ],
+        tests={
+            "sim": ["test_an_error_of_the_disk_stops_the_process"],
+            "integration": ["test_a_failed_sync_ends_the_node_with_its_own_exit_code"],
+        },
+    ),
+    Mutant(
+        name="M17",
+        bug="The journal continues after a failed write.",
+        promises=("P19",),
+        edits=[
+            Edit(
+                "SegmentStore.write",
+                "except OSError as error: ...",
+                "except (OSError, FatalStop): done = len(pending)",
+            )
+        ],
+        tests={
+            "unit": ["test_an_io_error_stops_for_good"],
+            "sim": ["test_an_error_of_the_disk_stops_the_process"],
+            "integration": ["test_a_failed_sync_ends_the_node_with_its_own_exit_code[journal]"],
+        },
+    ),
+    # Elections and logs
+    Mutant(
+        name="M18",
+        bug="A wiped node keeps its incarnation, so it votes as the old member.",
+        promises=("P9", "P16"),
+        edits=[
+            Edit(
+                "DataDirectory.create",
+                "ids.random_bytes(...)",
+                "(name.encode() * INCARNATION_BYTES)[:INCARNATION_BYTES]",
+            )
+        ],
+        tests={
+            "crash": ["test_a_wiped_node_that_loses_power_in_its_start_elects_nobody"],
+            "sim": [
+                "test_who_forgot_a_write_elects_nobody_who_never_had_it",
+                "test_an_empty_node_is_at_no_moment_called_damaged",
+            ],
+        },
+    ),
+    Mutant(
+        name="M19",
+        bug="A torn vote file is read as term 0 with no vote.",
+        promises=("P9",),
+        edits=[
+            Edit(
+                "VoteFile.load",
+                'raise damaged(..., "vote file")',
+                "vote = Vote(term=0, voted_for=None)",
+            )
+        ],
+        tests={
+            "unit": ["test_a_rotten_vote_of_a_log_without_terms_is_refused"],
+            "crash": ["test_a_vote_that_a_lying_disk_tore_is_not_given_again"],
+            "sim": ["test_a_voter_whose_vote_is_torn_makes_no_second_leader"],
+        },
+    ),
+    Mutant(
+        name="M20",
+        bug="A vote is granted without comparing logs.",
+        promises=("P1", "P10"),
+        edits=[
+            Edit("Candidacy.on_request", "message.last_term", "1 << 60"),
+            delete("grants_pre_vote", "if candidate_log < own_log: ..."),
+        ],
+        tests={"crash": [f"{_ELECTION}[more]"], "sim": [_RAFT_SIMULATION]},
+    ),
+    Mutant(
+        name="M21",
+        bug="A delayed append truncates a log that matches it.",
+        promises=("P1", "P10"),
+        edits=[Edit("judge_append", "skip < count", "count < 0")],
+        tests={
+            "unit": ["test_only_the_first_difference_cuts"],
+            "crash": [f"{_ELECTION}[late-append]"],
+            "sim": [_RAFT_SIMULATION],
+        },
+    ),
+    Mutant(
+        name="M22",
+        bug="The order of frames on a connection is not checked.",
+        promises=("P9", "P10"),
+        edits=[Edit("FrameReader.take", "counter != self._counter", "counter < 0")],
+        tests={
+            "sim": ["test_frames_that_the_network_repeats_end_their_connection"],
+            "hostile": ["test_an_authenticated_node_that_lies_loses_its_connection"],
+        },
+    ),
+    Mutant(
+        name="M23",
+        bug="The checksum of a journal record is not verified.",
+        promises=("P1", "P7", "P10", "P11"),
+        edits=[delete("parse_record", "if crc32(...) != ...: ...")],
+        tests={
+            "unit": [
+                "test_rot_in_the_first_batch_of_a_segment_is_damage",
+                "test_rot_found_while_running_stops",
+            ],
+            "sim": ["test_a_rotten_entry_that_still_parses_makes_a_new_member"],
+            "integration": ["test_a_damaged_part_is_put_aside_and_healed[journal]"],
+        },
+    ),
+    Mutant(
+        name="M24",
+        bug="The checksum of a catalog record is not verified.",
+        promises=("P7", "P11"),
+        edits=[Edit("unseal_fields", "raise bad_row(...)", "pass")],
+        tests={
+            "unit": ["test_a_damaged_record_is_never_returned"],
+            "sim": ["test_a_rotten_row_that_still_parses_is_not_believed"],
+            "integration": [
+                "test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops"
+            ],
+        },
+    ),
+    Mutant(
+        name="M25",
+        bug="The block checksums of a blob are not verified.",
+        promises=("P7",),
+        edits=[delete("OpenedFile.read_block", "check_block(...)")],
+        tests={
+            "unit": ["test_flipped_bits_in_the_body"],
+            "sim": ["test_a_range_over_a_rotten_second_block_has_the_right_bytes"],
+            "integration": [
+                "test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]"
+            ],
+        },
+    ),
+    # Snapshots and apply
+    Mutant(
+        name="M26",
+        bug="A catalog snapshot is installed without a sync.",
+        promises=("P1", "P22"),
+        edits=[
+            delete("CatalogStore.install_snapshot", "sync_path(... / DATA_FILE)"),
+            # The gateway that downloads the snapshot also syncs it.
+            delete("SnapshotFetcher.fetch", "await ANY_wrapper(asyncio.to_thread(os.fsync, ...))"),
+        ],
+        tests={
+            "crash": ["test_a_copy_is_durable_before_it_is_the_current_one"],
+            "sim": ["test_power_goes_right_after_a_copy_of_the_catalog_was_installed"],
+        },
+    ),
+    Mutant(
+        name="M27",
+        bug="A snapshot replaces a longer log that matches it.",
+        promises=("P1",),
+        edits=[delete("decide_install", "if holds(...): ...")],
+        tests={
+            "unit": ["test_a_matching_log_is_kept"],
+            "crash": [f"{_ELECTION}[late-copy]"],
+            "sim": ["test_a_late_copy_leaves_what_was_acknowledged_after_it"],
+        },
+    ),
+    Mutant(
+        name="M28",
+        bug="The applied index is written in a separate transaction.",
+        promises=("P22",),
+        edits=[
+            Edit(
+                "RowWriter.finish",
+                "self._put(keys.STATE_KEY, ANY_value)",
+                """
+                self.late = ANY_value
+                if state.index == 1:  # A new catalog needs its first state record.
+                    self._put(keys.STATE_KEY, self.late)
+                """,
+            ),
+            insert_after(
+                "CatalogStore.commit",
+                "self._batch = None",
+                """
+                with begin(self._environment, write=True) as transaction:
+                    transaction.put(SOS.STATE_KEY, batch.late)
+                """,
+            ),
+        ],
+        tests={
+            "crash": [
+                "test_every_crash_state_is_readable_and_whole",
+                "test_a_core_killed_in_apply_continues_where_its_catalog_stands",
+                "test_a_copy_is_durable_before_it_is_the_current_one",
+            ],
+            "sim": ["test_power_goes_right_after_the_log_was_compacted"],
+        },
+    ),
+    # Garbage collection
+    Mutant(
+        name="M29",
+        bug="The sweep deletes old blobs even if they are above the floor.",
+        promises=("P13",),
+        edits=[Edit("Upkeep.sweep", "[... for blob in page if ... < limit]", "list(page)")],
+        tests={
+            "unit": ["test_the_sweep_takes_unnamed_blobs_below_the_floor_alone"],
+            "sim": ["test_the_sweep_leaves_what_may_be_named_yet"],
+            "integration": ["test_the_sweep_takes_neither_the_named_nor_the_young"],
+        },
+    ),
+    Mutant(
+        name="M30",
+        bug="The sweep deletes blobs that the catalog still references.",
+        promises=("P13",),
+        edits=[Edit("_unnamed", "return ...", "return blobs")],
+        tests={
+            "unit": ["test_the_sweep_takes_unnamed_blobs_below_the_floor_alone"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_the_sweep_takes_neither_the_named_nor_the_young"],
+        },
+    ),
+    # Conditions, request IDs and determinism
+    Mutant(
+        name="M31",
+        bug="The newer Last-Modified time wins instead of the later log entry.",
+        promises=("P2", "P8"),
+        edits=[
+            insert_after(
+                "BucketChange.place",
+                "current = self.current(...)",
+                """
+                if current is not None and current.modified_ms > record.modified_ms:
+                    return current
+                """,
+            )
+        ],
+        tests={
+            "unit": ["test_the_later_entry_wins_whatever_the_clocks_say"],
+            "sim": ["test_the_later_put_wins_after_the_clocks_went_back"],
+            "integration": [
+                "test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures"
+            ],
+        },
+    ),
+    Mutant(
+        name="M32",
+        bug="A write condition is checked only before the log, and not during apply.",
+        promises=("P2",),
+        edits=[
+            Edit(
+                "decide_put_object",
+                "ANY_first or write_refusal(...) or ANY_last",
+                "ANY_first or ANY_last",
+            )
+        ],
+        tests={
+            "unit": ["test_of_two_that_create_a_key_the_later_entry_is_refused"],
+            "sim": [_NODE_SIMULATION],
+            "prove": [_PARTITIONED_CLUSTER],
+        },
+    ),
+    Mutant(
+        name="M33",
+        bug="Request IDs are not remembered.",
+        promises=("P4",),
+        edits=[
+            Edit(
+                "Batch._apply_operations",
+                "encoded = self.stored_result(ANY_id)",
+                """
+                encoded = None
+                self._take(keys.request_key(ANY_id))
+                """,
+            )
+        ],
+        tests={
+            "unit": ["test_a_resend_gets_the_first_answer_and_changes_nothing"],
+            "sim": [_NODE_SIMULATION],
+        },
+    ),
+    Mutant(
+        name="M34",
+        bug="Request IDs are lost when a snapshot is installed.",
+        promises=("P4",),
+        edits=[
+            insert_after(
+                "CatalogStore.install_snapshot",
+                "self._generation = ...",
+                """
+                with begin(self._environment, write=True) as transaction:
+                    cursor = transaction.cursor()
+                    while cursor.set_range(b"P") and cursor.key().startswith(b"P"):
+                        cursor.delete()
+                """,
+            )
+        ],
+        tests={
+            "unit": ["test_a_snapshot_is_the_catalog_and_becomes_a_new_generation"],
+            "sim": ["test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing"],
+        },
+    ),
+    Mutant(
+        name="M35",
+        bug="A write gets a 503 although its proposal was sent and may commit.",
+        promises=("P2", "P3", "P6"),
+        edits=[Edit("Operations.expire", "not operation.was_unknown and ...", "True")],
+        tests={
+            "sim": ["test_a_write_whose_answer_is_lost_is_not_called_refused"],
+            "integration": ["test_once_unknown_no_refusal_makes_it_definite"],
+        },
+    ),
+    Mutant(
+        name="M36",
+        bug="Applying a command reads the clock.",
+        promises=("P11",),
+        edits=[
+            Edit(
+                "decide_put_object",
+                "command.modified_ms",
+                '__import__("time").time_ns()',
+                within="ObjectRecord(...)",
+            )
+        ],
+        tests={
+            "unit": ["test_equal_state_and_command_give_equal_writes"],
+            "sim": [_NODE_SIMULATION],
+        },
+    ),
+    Mutant(
+        name="M37",
+        bug="Applying a command iterates over a set.",
+        promises=("P11",),
+        edits=[
+            Edit(
+                "decide_naming",
+                "missing = [ANY_node for member in ANY_all if ANY_test]",
+                "missing = {ANY_node for member in ANY_all if ANY_test}",
+            )
+        ],
+        tests={
+            "unit": ["test_every_process_makes_the_same_catalog"],
+            "sim": ["test_members_that_miss_a_blob_are_noted_in_one_order"],
+        },
+    ),
+    Mutant(
+        name="M38",
+        bug="A membership change starts before the previous one is committed.",
+        promises=("P9", "P10"),
+        edits=[delete("check_change", "if not last_list_committed: ...")],
+        tests={
+            "unit": ["test_a_list_waits_for_the_one_before"],
+            "sim": ["test_a_directed_schedule_needs_its_hook[lists_unguarded]"],
+        },
+    ),
+    # Authentication
+    Mutant(
+        name="M39",
+        bug="Any prefix of the correct signature is accepted.",
+        promises=("P20",),
+        edits=[
+            Edit(
+                "verify",
+                "hmac.compare_digest(ANY_expected, ANY_given)",
+                "ANY_expected.startswith(ANY_given)",
+                uses="signing_key",
+            )
+        ],
+        tests={"hostile": ["test_a_changed_request_is_refused"]},
+    ),
+    Mutant(
+        name="M40",
+        bug="Unsigned x-amz-* headers are accepted.",
+        promises=("P20",),
+        edits=[
+            Edit(
+                "_check_all_signed",
+                'ANY_names = [name for name in ANY_all if name.startswith("x-amz-")]',
+                "ANY_names: list[str] = [name for name in ANY_all if not name]",
+            )
+        ],
+        tests={
+            "unit": ["test_unsigned_amz_headers_are_refused"],
+            "hostile": ["test_what_must_be_signed_is", "test_a_changed_request_is_refused"],
+        },
+    ),
+    Mutant(
+        name="M41",
+        bug="The signature of a trailer is not verified.",
+        promises=("P20",),
+        edits=[
+            Edit("AwsChunkedDecoder._judge_trailer", "self._continue_chain(...)", "assert signed")
+        ],
+        tests={
+            "unit": ["test_broken_signatures"],
+            "hostile": ["test_spoilt_signed_trailers_store_nothing"],
+        },
+    ),
+    Mutant(
+        name="M42",
+        bug="An anonymous DELETE bypasses authentication.",
+        promises=("P20",),
+        edits=[
+            insert_before(
+                "Gate.admit",
+                "if isinstance(..., Anonymous): ...",
+                """
+                if isinstance(claim, Anonymous) and head.method == "DELETE" and self._records:
+                    record = next(iter(self._records.values()))
+                    return as_anonymous(head)._replace(access_key=record.access_key), record
+                """,
+            )
+        ],
+        tests={"hostile": ["test_no_route_opens_to_a_stranger"]},
+    ),
+    # Wire protocols
+    Mutant(
+        name="M43",
+        bug="A gzip request body is decompressed before it is stored.",
+        promises=("P7",),
+        edits=[
+            insert_after(
+                "Upload.read_whole",
+                "self._running.update(data)",
+                r"""
+                if data[:2] == b"\x1f\x8b":
+                    data = __import__("gzip").decompress(data)
+                """,
+            )
+        ],
+        tests={
+            "unit": ["test_a_compressed_body_stays_as_it_is"],
+            "hostile": ["test_compressed_bodies_are_stored_as_sent"],
+        },
+    ),
+    Mutant(
+        name="M44",
+        bug="The object key is percent-decoded twice.",
+        promises=("P7",),
+        edits=[Edit("percent_decode", "unquote_to_bytes(text)", "unquote_to_bytes(ORIGINAL)")],
+        tests={
+            "unit": ["test_path_style"],
+            "hostile": ["test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own"],
+        },
+    ),
+    Mutant(
+        name="M45",
+        bug="Request headers have no deadline.",
+        promises=("P18",),
+        edits=[
+            Edit("Connection.data_received", "HEADERS_S_MAX", "1e9", uses="HEADERS_S_MAX"),
+            # This deadline covers headers that start to arrive before the server waits for them.
+            Edit("Connection._next_head", "HEADERS_S_MAX", "1e9"),
+        ],
+        tests={
+            "unit": ["test_a_head_has_its_time_from_the_first_byte"],
+            "hostile": ["test_a_slow_crowd_hinders_nobody_and_goes"],
+        },
+    ),
+    Mutant(
+        name="M46",
+        bug="The node port unpickles frames.",
+        promises=("P20",),
+        edits=[
+            insert_before(
+                "decode",
+                "if ... == APP_BYTE: ...",
+                r"""
+                if frame[:1] == b"\x80":
+                    import pickle
+                    pickle.loads(frame)
+                """,
+                uses="APP_BYTE",
+            )
+        ],
+        tests={
+            "unit": ["test_nothing_of_ours_unpickles"],
+            "hostile": ["test_a_pickle_runs_nowhere"],
+        },
+    ),
+    Mutant(
+        name="M47",
+        bug="The length of a frame has no upper limit.",
+        promises=("P18",),
+        edits=[
+            Edit(
+                "FrameReader.take",
+                "not ANY_min <= ANY_length <= FRAME_BYTES_MAX",
+                "ANY_length < ANY_min",
+            )
+        ],
+        tests={
+            "unit": ["test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated"],
+            "hostile": ["test_an_authenticated_node_that_lies_loses_its_connection"],
+        },
+    ),
+    # Listings, multipart uploads and copies
+    Mutant(
+        name="M48",
+        bug="A listing page starts with the last key of the previous page.",
+        promises=("P6",),
+        edits=[Edit("first_target", r'after + b"\x00"', "after")],
+        tests={
+            "property": [
+                "test_a_page_is_rule_6_1",
+                "test_pages_joined_equal_one_listing",
+                "test_a_common_prefix_costs_one_seek",
+            ],
+            "sim": ["test_folders_are_listed_once_while_leaders_die"],
+        },
+    ),
+    Mutant(
+        name="M49",
+        bug="A listing continues inside a common prefix that it already returned.",
+        promises=("P6",),
+        edits=[Edit("list_keys", "successor(last)", r'last + b"\x00"', uses="successor")],
+        tests={
+            "property": [
+                "test_a_page_is_rule_6_1",
+                "test_pages_joined_equal_one_listing",
+                "test_a_common_prefix_costs_one_seek",
+            ],
+            "sim": ["test_folders_are_listed_once_while_leaders_die"],
+        },
+    ),
+    Mutant(
+        name="M50",
+        bug="A listing page is read in two transactions.",
+        promises=("P6",),
+        edits=[
+            Edit(
+                "BucketService.list_keys",
+                "return await self._access.read(query)",
+                """
+                whole, limit = limit, limit // 2
+                one = await self._access.read(query)
+                if isinstance(one, Rejection) or not one.truncated or one.last is None:
+                    return one
+                after, limit = one.last, whole - limit
+                two = await self._access.read(query)
+                if isinstance(two, Rejection):
+                    return two
+                return type(one)(
+                    objects=[*one.objects, *two.objects],
+                    common_prefixes=[*one.common_prefixes, *two.common_prefixes],
+                    last=two.last or one.last,
+                    truncated=two.truncated,
+                )
+                """,
+            )
+        ],
+        tests={"unit": ["test_a_page_is_of_one_moment"], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M51",
+        bug="The parts of an object are assembled in order of arrival.",
+        promises=("P5",),
+        edits=[
+            Edit(
+                "assemble",
+                "chosen = [ANY_part for part in ANY_all]",
+                """
+                chosen = sorted((ANY_part for part in ANY_all), key=lambda part: part.modified_ms)
+                """,
+            )
+        ],
+        tests={
+            "unit": [
+                "test_complete_makes_one_object_of_the_listed_parts",
+                "test_parts_stand_in_the_order_of_their_numbers",
+            ],
+            "sim": [_NODE_SIMULATION],
+        },
+    ),
+    Mutant(
+        name="M52",
+        bug="Parts that a completed upload does not use are never released.",
+        promises=("P14",),
+        edits=[
+            Edit(
+                "decide_complete_upload",
+                "listed",
+                "parts",
+                within="if ...: change.references.release(part.blob)",
+            )
+        ],
+        tests={
+            "unit": [
+                "test_complete_makes_one_object_of_the_listed_parts",
+                "test_the_bytes_of_parts_go_with_what_named_them",
+            ],
+            "sim": ["test_no_part_outlives_its_object"],
+        },
+    ),
+    Mutant(
+        name="M53",
+        bug="A copy uses the source that it read earlier, even if that has changed.",
+        promises=("P2",),
+        edits=[delete("_copy_source", "if command.expect_commit_index not in ...: ...")],
+        tests={
+            "unit": ["test_a_copy_of_bytes_read_before_needs_the_same_source_version"],
+            "sim": ["test_a_copy_that_a_put_overtakes_has_the_new_bytes"],
+        },
+    ),
+    # Reader slots and range reads
+    Mutant(
+        name="M54",
+        bug="The LMDB reader slots of dead processes are never freed.",
+        promises=("P18",),
+        edits=[Edit("CatalogStore.clear_stale_readers", "self._environment.reader_check()", "0")],
+        tests={
+            "unit": ["test_the_slot_of_a_killed_reader_is_freed"],
+            "integration": ["test_a_gateway_that_never_ends_its_read_pins_no_pages[killed]"],
+        },
+    ),
+    Mutant(
+        name="M55",
+        bug="A range read verifies only the first block.",
+        promises=("P7",),
+        edits=[Edit("OpenedFile.read_block", "check_block(...)", "if index == 0: ORIGINAL")],
+        tests={
+            "unit": ["test_flipped_bits_in_the_body"],
+            "sim": ["test_a_range_over_a_rotten_second_block_has_the_right_bytes"],
+            "integration": [
+                "test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]"
+            ],
+        },
+    ),
+)

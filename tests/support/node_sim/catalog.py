@@ -1,0 +1,179 @@
+"""A node's catalog: real LMDB in memory, opened once in this process and shared by core and gateways.
+
+LMDB does its own I/O, so a power cut is modelled by its contract (``metasync=False``: the last transaction may be taken
+back, never torn): the meta page that it wrote is as it was before. That LMDB honours the contract is the
+business of the crash tests.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+from sos.catalog.store.apply import Entry
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.environment import (
+    DATA_FILE,
+    Environment,
+    LmdbError,
+    generation_directory,
+    open_reader,
+    read_pointer,
+)
+from sos.catalog.store.reader import CatalogReader
+from tests.support.faults.simdisk import PlannedFault
+
+_PAGE_BYTES: Final = 4096
+OldMeta = tuple[Path, int, bytes]  # file, offset, and what stood there
+# Of an entry, its results, the digest after it.
+Observe = Callable[[Entry, list[bytes] | None, bytes], None]
+
+
+class NodeCatalog:
+    """What outlives the processes: the files, and whoever has them open."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.opens = 0  # rises whenever environments close or change
+        self.store: ObservedStore | None = None
+        self._environment: Environment | None = None  # of readers, while no core runs
+        self._meta: OldMeta | None = None  # before the last commit of a dead core
+
+    def core_opens(self) -> None:
+        """An environment is opened once in a process: the readers' one closes first."""
+        self.opens += 1
+        if self._environment is not None:
+            self._environment.close()
+            self._environment = None
+
+    def core_opened(self, store: CatalogStore, observe: Observe) -> ObservedStore:
+        self.store = ObservedStore(store, observe)
+        return self.store
+
+    def core_died(self) -> None:
+        """An open transaction is gone with its process."""
+        store, self.store = self.store, None
+        self.opens += 1
+        if store is not None:
+            store.inner._environment.close()
+            self._meta = store.meta
+
+    def lose_power(self, random: Random) -> None:
+        """After ``core_died``: the last commit may be taken back."""
+        if self._meta is not None and random.random() >= 0.5:
+            self.take_back()
+
+    def take_back(self) -> None:
+        """After ``core_died``: the last commit is undone, unless it was synced."""
+        if self._meta is None:
+            return
+        path, offset, before = self._meta
+        if not path.exists():  # the core died between a new generation and its first commit
+            self._meta = None
+            return
+        if self._environment is not None:
+            self._environment.close()
+            self._environment = None
+        self.opens += 1
+        descriptor = os.open(path, os.O_WRONLY)
+        os.pwrite(descriptor, before, offset)
+        os.close(descriptor)
+        self._meta = None
+
+    def environment(self, generation: int) -> Environment:
+        """For a reader. Raises: LmdbError when that generation is gone."""
+        store = self.store
+        if store is not None:
+            if store.inner.generation != generation:
+                raise LmdbError("that generation was replaced")
+            return store.inner._environment
+        if self._environment is None:
+            self._environment = open_reader(generation_directory(self.directory, generation))
+        return self._environment
+
+    def close(self) -> None:
+        self.core_died()
+        if self._environment is not None:
+            self._environment.close()
+            self._environment = None
+
+
+class ObservedStore:
+    """A ``CatalogStore`` that tells what it applies, and remembers the meta page before its last commit."""
+
+    def __init__(self, inner: CatalogStore, observe: Observe) -> None:
+        self.inner = inner
+        self.meta: OldMeta | None = None
+        self.held_index = 0  # before the entry that is told
+        self.sync_error: PlannedFault | None = None  # of the next commit
+        self._observe = observe
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.inner, name)
+
+    def apply(self, entries: Sequence[Entry], /, *, hold: bool = False) -> list[list[bytes] | None]:
+        results = []
+        for entry in entries:
+            before = self.inner._batch
+            self.held_index = self.applied()[0] if before is None else before.state.index
+            results += self.inner.apply([entry], hold=True)
+            batch = self.inner._batch
+            assert batch is not None
+            self._observe(entry, results[-1], batch.state.chain)
+        if not hold:
+            self.commit()
+        return results
+
+    def commit(self) -> None:
+        if self.inner._batch is None:
+            return
+        if self.sync_error is not None:
+            self.inner._batch.commit = self._fail_sync  # type: ignore[method-assign]
+        path = self.inner._path() / DATA_FILE
+        with path.open("rb") as file:
+            before = file.read(2 * _PAGE_BYTES)
+        self.inner.commit()
+        # Transactions write the two meta pages in turn.
+        offset = self.inner._environment.info()["last_txnid"] % 2 * _PAGE_BYTES
+        self.meta = (path, offset, before[offset : offset + _PAGE_BYTES])
+
+    def _fail_sync(self) -> None:
+        """As LMDB does before it writes its meta page."""
+        assert self.sync_error is not None
+        self.sync_error.hits += 1
+        raise LmdbError(f"mdb_txn_commit: {os.strerror(errno.EIO)}")
+
+    def sync(self) -> None:
+        self.inner.sync()
+        self.meta = None
+
+    def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> Any:
+        point = self.inner.install_snapshot(file, boundary)
+        self.meta = None
+        return point
+
+
+class SharedReader(CatalogReader):
+    """A gateway's reader in the core's own process."""
+
+    def __init__(self, catalog: NodeCatalog) -> None:
+        self._catalog = catalog
+        self._opens = catalog.opens
+        super().__init__(catalog.directory)
+
+    def _begin(self) -> Any:
+        if self._opens != self._catalog.opens:
+            self._opens = self._catalog.opens
+            self._generation, self._environment = self._open_current()
+        return super()._begin()
+
+    def _open_current(self) -> tuple[int, Environment]:
+        generation = read_pointer(self._directory)
+        return generation, self._catalog.environment(generation)
+
+    def close(self) -> None:
+        """The environment is the core's."""

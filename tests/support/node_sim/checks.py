@@ -1,0 +1,248 @@
+"""The promises of ``faults.md`` section 1 that can be seen from inside, checked as things happen."""
+
+from __future__ import annotations
+
+import zlib
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, EXIT_USAGE
+from sos.blob.store.format import file_bytes
+from sos.blob.store.layout import blob_path
+from sos.catalog.schema.codec import decode_command, decode_entry, decode_result
+from sos.catalog.schema.commands import (
+    Command,
+    CopyObject,
+    PutObject,
+    RaiseSweepFloor,
+    ReportHolders,
+    UploadPart,
+)
+from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.model import BlobBody, BlobId
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.apply import Entry
+from sos.raft import messages as m
+from sos.raft.api import EntryKind, LogEntry, NodeId
+from tests.support.faults.simdisk import Inode
+from tests.support.raft_sim.checks import Violation
+from tests.support.raft_sim.world import World
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.machine import Machine
+
+_SKEW_MS: Final = 15 * 60 * 1000  # further off, a new node is refused
+EXIT_GATEWAY: Final = 1  # of a gateway that met an error which does not end the node
+_REQUEST_VOTE: Final = 4
+_VOTE: Final = 5
+
+
+class Watch:
+    """Told by every machine (``Watcher``). Violations are gathered, not raised: half of the code under test catches much."""
+
+    def __init__(self, world: World) -> None:
+        self.violations: list[Violation] = []
+        self.machines: dict[str, Machine] = {}
+        # No disk is lost, no member leaves: only then are majorities counted here.
+        self.is_static = True
+        self._world = world
+        self._committed: dict[int, tuple[int, int]] = {}  # index -> (term, checksum)
+        self._chains: dict[int, bytes] = {}
+        self._answers: dict[bytes, bytes] = {}  # request id -> first result
+        self._removed: set[str] = set()  # incarnations
+        self._votes: dict[tuple[str, int], str] = {}
+        self._leaders: dict[int, str] = {}
+        self._sweep_floor = 0  # the highest that any node applied
+
+    def elections_without_winner(self) -> int:
+        """Terms in which somebody asked for votes and nobody led."""
+        return len({term for _, term in self._votes} - self._leaders.keys())
+
+    def fail(self, promise: str, what: str) -> None:
+        self._world.note(f"{promise}: {what}")
+        self.violations.append(Violation(promise, what))
+
+    def check(self) -> None:
+        """Raises: the first violation so far."""
+        if self.violations:
+            raise self.violations[0]
+
+    # --- Watcher --------------------------------------------------------------------------------------
+    def opened(self, machine: Machine) -> None:
+        """P22: the rows are those of the applied index, whichever transaction a power cut took back."""
+        assert machine.store is not None
+        if machine.may_be_damaged:
+            return
+        with machine.store.view() as view:
+            if view.scan_digest() != view.digests().record_sum:
+                self.fail("P22", f"the rows of {machine.name} are not of {view.applied_index}")
+
+    def applied(
+        self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
+    ) -> None:
+        index = entry.index
+        self._world.note(f"{machine.name} applies {index} {chain.hex()}")
+        assert machine.store is not None
+        if index != machine.store.held_index + 1:
+            self.fail("P22", f"{machine.name} applies {index} after {machine.store.held_index}")
+        mark = (entry.term, zlib.crc32(entry.payload))
+        known = self._committed.setdefault(index, mark)
+        if known != mark:
+            self.fail("P10", f"entry {index} differs on {machine.name}")
+        if self._chains.setdefault(index, chain) != chain:
+            self.fail("P11", f"the state of {machine.name} differs at {index}")
+        if known is mark:
+            self._first(entry, results)
+
+    def _first(self, entry: Entry, results: list[bytes] | None) -> None:
+        """The first node applies ``entry``: now it is committed, or it never was."""
+        majority = len(self.machines) // 2 + 1
+        self._check_durable(entry, majority)
+        if not isinstance(entry, LogEntry) or entry.kind is not EntryKind.OPERATIONS:
+            self._world.count(
+                "list_changed", isinstance(entry, LogEntry) and entry.kind is EntryKind.MEMBERS
+            )
+            return
+        assert results is not None
+        for operation, result in zip(decode_entry(entry.payload), results, strict=True):
+            first = self._answers.setdefault(operation.request_id, result)
+            if first is not result:
+                self._world.count("deduplicated")
+                if first != result and decode_result(result) is not Rejection.TOO_OLD_TO_REMEMBER:
+                    self.fail("P4", f"a resend at {entry.index} got another answer")
+                continue
+            if isinstance(decode_result(result), Rejection):
+                continue
+            command = decode_command(operation.command)
+            body = _blob_of(command)
+            if body is not None:
+                self._check_blob(body, majority, entry.index)
+            elif isinstance(command, ReportHolders):
+                self._check_report(command)
+            elif isinstance(command, RaiseSweepFloor):
+                self._sweep_floor = max(self._sweep_floor, min(command.floor_index, entry.index))
+
+    def _check_durable(self, entry: Entry, majority: int) -> None:
+        holders = [one for one in self.machines.values() if _has_entry(one, entry)]
+        if self.is_static and len(holders) < majority:
+            self.fail("P12", f"entry {entry.index} applied, durable on {len(holders)}")
+
+    def _check_blob(self, body: BlobBody, majority: int, index: int) -> None:
+        holders = [one for one in self.machines.values() if has_blob(one, body)]
+        if self.is_static and len(holders) < majority:
+            names = [one.name for one in holders]
+            self.fail("P12", f"blob {body.blob.hex()} named at {index}, durable on {names}")
+        elif len(holders) < len(self.machines):
+            self._world.count("blob_owed")
+
+    def _check_report(self, report: ReportHolders) -> None:
+        """A copy that a member reports counts from now on: a power cut must leave it."""
+        for machine in self.machines.values():
+            if machine.node_id != report.node:
+                continue
+            self._world.count("copies_reported", len(report.gained))
+            for blob in report.gained:
+                path = blob_path(machine.blobs, blob)  # it may have been dropped since
+                if path in machine.disk.names and path not in machine.disk.durable_names:
+                    self.fail("P12", f"{machine.name} reports {blob.hex()}, which it may lose")
+
+    def stopped(self, machine: Machine, code: int, why: str) -> None:
+        """A process may end itself for what was done to its disk, and for nothing else."""
+        self._world.count(f"exit_{code}")
+        hit = [fault for fault in machine.io_errors if fault.hits]
+        if code in (EXIT_DISK, EXIT_GATEWAY) and machine.was_full:
+            self._world.count("stopped_when_full")
+        elif code in (EXIT_DISK, EXIT_GATEWAY) and hit:
+            machine.io_errors.remove(hit[0])
+        elif code == EXIT_REMOVED and machine.node_id in self._removed:
+            self._world.count("removed_again")  # somebody started it once more
+        elif code == EXIT_REMOVED and machine.is_leaving:
+            machine.is_leaving = False
+            self._removed.add(machine.node_id)
+        elif code == EXIT_USAGE and any(map(self._had_wrong_clock, self.machines.values())):
+            self._world.count("refused_for_its_clock")  # a node that lost its disk is a new one
+        elif code == EXIT_DAMAGE and machine.may_be_damaged:
+            machine.may_be_damaged = False
+            machine.node_id = NodeId("")  # it comes back as an empty member
+        else:
+            self.fail("P19", f"{machine.name} ended with {code}: {why}")
+
+    def _had_wrong_clock(self, machine: Machine) -> bool:
+        """Now, or within the last second: a node ends a moment after the last of the others refused it."""
+        set_at, former_ms = machine.former_clock
+        if self._world.now - set_at < 1.0 and abs(former_ms) > _SKEW_MS:
+            return True
+        return abs(machine.clock.wall_offset_ms) > _SKEW_MS
+
+    def dropped(self, machine: Machine, name: str) -> None:
+        """P13: what this node's applied catalog names stays."""
+        self._world.note(f"{machine.name} drops {name}")
+        self._world.count("blob_dropped")
+        store = machine.store
+        if store is None:
+            return
+        with store.view() as view:
+            if view.blob(BlobId(bytes.fromhex(name))) is not None:
+                self.fail("P13", f"{machine.name} drops {name}, which its catalog names")
+
+    def swept(self, name: str) -> None:
+        """P13: a blob that no row names may be one whose command is on its way, unless it lies below the floor."""
+        if first_index_of(BlobId(bytes.fromhex(name))) >= self._sweep_floor:
+            self.fail("P13", f"{name} is swept above the floor {self._sweep_floor}")
+
+    def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
+        """P9: a vote that leaves is the only one of its incarnation and term, in all lives."""
+        kind = frame[1] if frame[:1] != m.APP_BYTE else 0
+        if kind not in (_REQUEST_VOTE, _VOTE):
+            return
+        message = m.decode(frame)
+        own = machine.node_id
+        if isinstance(message, m.Vote):
+            self._voted(own, message.term, peer)
+        elif isinstance(message, m.RequestVote):
+            self._voted(own, message.term, own)
+            self._world.count("election")
+
+    def _voted(self, node: str, term: int, candidate: str) -> None:
+        other = self._votes.setdefault((node, term), candidate)
+        if other != candidate:
+            self.fail("P9", f"{node} voted for {other} and {candidate} in term {term}")
+
+    def leads(self, node: str, term: int) -> None:
+        """``node`` says that it leads ``term``."""
+        if term not in self._leaders:
+            self._world.note(f"{node} leads {term}")
+            self._world.count("leader_change")
+        other = self._leaders.setdefault(term, node)
+        if other != node:
+            self.fail("P9", f"{node} and {other} lead term {term}")
+
+
+def _blob_of(command: Command) -> BlobBody | None:
+    """The blob in a file that a command names."""
+    body = None
+    if isinstance(command, PutObject | UploadPart):
+        body = command.body
+    elif isinstance(command, CopyObject) and command.new is not None:
+        body = command.new.body
+    return body if isinstance(body, BlobBody) else None
+
+
+def _has_entry(machine: Machine, entry: Entry) -> bool:
+    """Whether the disk, as journal and catalog see it, has the entry; a dead node's journal still tells."""
+    if machine.durable_index >= entry.index:
+        return True
+    journal = machine.journal
+    if journal is None or entry.index > journal.synced_index:
+        return False
+    return entry.index < journal.first_index or journal.term_at(entry.index) == entry.term
+
+
+def has_file(machine: Machine, path: str) -> bool:
+    """Whether ``path`` is a file, and not a directory."""
+    return isinstance(machine.disk.names[path], Inode)
+
+
+def has_blob(machine: Machine, body: BlobBody) -> bool:
+    """Whether a power cut would leave the blob on ``machine``, whole."""
+    found = machine.disk.durable_names.get(blob_path(machine.blobs, body.blob))
+    return isinstance(found, Inode) and len(found.durable) == file_bytes(body.size_bytes)

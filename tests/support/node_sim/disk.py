@@ -1,0 +1,174 @@
+"""A process's view of its machine's disk: it ends with the process, and every change is a point to die at."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, NoReturn, Protocol
+
+from sos.cluster.health.disk_latency import SyncTimes
+from sos.host.disk import FileIdentity
+from tests.support.faults.simdisk import SimDisk, SimFile, SimLock
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.loop import SimLoop
+
+
+class Owner(Protocol):
+    """The machine, as its processes' disks see it."""
+
+    def is_gone(self) -> NoReturn:
+        """A dead process did something. Raises: Death."""
+
+    def sync_s(self) -> float:
+        """How long the next sync takes."""
+
+    def moves(self, old: str, new: str) -> None:
+        """A name is about to go to another directory."""
+
+    def changed(self, loop: SimLoop) -> None:
+        """A process changed something on the disk. Raises: Death, if that was its last."""
+
+
+class ProcessDisk:
+    """Satisfies ``MeasuredDisk`` on a disk that other processes share."""
+
+    def __init__(self, disk: SimDisk, loop: SimLoop, owner: Owner) -> None:
+        self.times = SyncTimes(loop.clock)
+        self.locks: list[SimLock] = []
+        self._disk = disk
+        self._loop = loop
+        self._owner = owner
+
+    def alive(self) -> SimDisk:
+        """The disk, for a process that lives."""
+        if self._loop.is_dead:
+            self._owner.is_gone()
+        return self._disk
+
+    def synced(self) -> None:
+        """A sync takes its time."""
+        seconds = self._owner.sync_s()
+        self._loop.clock.spent_s += seconds
+        self.times.note(seconds)
+
+    def changed(self) -> None:
+        self._owner.changed(self._loop)
+
+    def create(self, path: str) -> ProcessFile:
+        file = ProcessFile(self.alive().create(path), self)
+        self.changed()
+        return file
+
+    def open(self, path: str, *, writable: bool = False) -> ProcessFile:
+        return ProcessFile(self.alive().open(path, writable=writable), self)
+
+    def rename(self, old: str, new: str) -> None:
+        disk = self.alive()
+        if old.rpartition("/")[0] != new.rpartition("/")[0]:
+            self._owner.moves(old, new)
+        disk.rename(old, new)
+        self.changed()
+
+    def unlink(self, path: str) -> None:
+        self.alive().unlink(path)
+        self.changed()
+
+    def mkdir(self, path: str) -> None:
+        disk = self.alive()
+        try:
+            disk.mkdir(path)
+        finally:  # also if it was there: the disk counts that call, too
+            self.changed()
+
+    def rmdir(self, path: str) -> None:
+        self.alive().rmdir(path)
+        self.changed()
+
+    def fsync_directory(self, path: str) -> None:
+        disk = self.alive()
+        if disk.has_pending(path):
+            self.synced()
+        disk.fsync_directory(path)
+        self.changed()
+
+    @contextmanager
+    def syncing_directory(self, path: str) -> Iterator[None]:
+        with self.alive().open_directory(path):
+            yield
+            self.fsync_directory(path)
+
+    def listing(self, path: str) -> list[str]:
+        return self.alive().listing(path)
+
+    def exists(self, path: str) -> bool:
+        return self.alive().exists(path)
+
+    def is_directory(self, path: str) -> bool:
+        return self.alive().is_directory(path)
+
+    def size(self, path: str) -> int:
+        return self.alive().size(path)
+
+    def lock(self, path: str) -> SimLock:
+        is_new = not self.exists(path)
+        lock = self.alive().lock(path)
+        self.locks.append(lock)
+        if is_new:
+            self.changed()
+        return lock
+
+
+class ProcessFile:
+    """A file that one process opened."""
+
+    __slots__ = ("_disk", "_file")
+
+    def __init__(self, file: SimFile, disk: ProcessDisk) -> None:
+        self._file = file
+        self._disk = disk
+
+    def pwrite(self, data: bytes | bytearray | memoryview, offset: int) -> None:
+        self._disk.alive()
+        self._file.pwrite(data, offset)
+        self._disk.changed()
+
+    def pread(self, count: int, offset: int) -> bytes:
+        self._disk.alive()
+        return self._file.pread(count, offset)
+
+    def fsync(self) -> None:
+        self._disk.alive()
+        self._disk.synced()
+        self._file.fsync()
+        self._disk.changed()
+
+    def fdatasync(self) -> None:
+        self._disk.alive()
+        self._disk.synced()
+        self._file.fdatasync()
+        self._disk.changed()
+
+    def fallocate(self, offset: int, count: int) -> None:
+        self._disk.alive()
+        self._file.fallocate(offset, count)
+        self._disk.changed()
+
+    def truncate(self, size_bytes: int) -> None:
+        self._disk.alive()
+        self._file.truncate(size_bytes)
+        self._disk.changed()
+
+    def drop_cache(self) -> None:
+        self._disk.alive()
+        self._file.drop_cache()
+
+    def size(self) -> int:
+        self._disk.alive()
+        return self._file.size()
+
+    def identity(self) -> FileIdentity:
+        return self._file.identity()
+
+    def close(self) -> None:
+        self._file.close()

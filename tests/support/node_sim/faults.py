@@ -1,0 +1,218 @@
+"""Faults on whole nodes: each is one value that can be told, run again and left out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from sos.raft.log.format import HEADER_BYTES
+from tests.support.node_sim.machine import SYNC_S
+from tests.support.node_sim.replacing import Replacing
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.cluster import Cluster
+    from tests.support.node_sim.machine import Machine
+
+SLOW_SYNC_S: Final = (0.02, 0.4)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """``kind`` befalls ``target`` (and ``other``) at virtual second ``at``; ``amount`` is seconds, a rate or a count."""
+
+    at: float
+    kind: str
+    target: str = ""
+    other: str = ""
+    amount: float = 0.0
+
+
+class Injector:
+    """Carries faults out. Every kind is a method; a hit is counted where it took effect."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._world = cluster.world
+        self._streams = cluster.streams
+        self.damaged: set[str] = set()  # blobs with a bad copy somewhere: one is enough
+        # Machines whose log was damaged: a second time they stay down.
+        self._returned: set[str] = set()
+
+    def inject(self, fault: Fault) -> None:
+        """Do it now. ``leader`` as a target is whoever leads."""
+        target = fault.target
+        if target == "leader":
+            leader = self._cluster.leader()
+            if leader is None:
+                return
+            target = leader.name
+        self._world.note(f"fault {fault.kind} {target} {fault.other}")
+        self._world.count(f"fault_{fault.kind}")
+        act: Callable[[Machine, Fault], None] = getattr(self, f"_{fault.kind}")
+        act(self._cluster.machines[target], fault)
+
+    def _later(self, seconds: float, machine: Machine, action: Callable[[], None]) -> None:
+        """Unless the node has ended meanwhile."""
+        life = machine.life
+        self._world.at(seconds, lambda: action() if machine.life == life else None)
+
+    # --- network --------------------------------------------------------------------------------------
+    def _cut_one_way(self, machine: Machine, fault: Fault) -> None:
+        self._cut({(machine.name, fault.other)}, fault.amount)
+
+    def _cut_link(self, machine: Machine, fault: Fault) -> None:
+        self._cut({(machine.name, fault.other), (fault.other, machine.name)}, fault.amount)
+
+    def _isolate(self, machine: Machine, fault: Fault) -> None:
+        others = [name for name in self._cluster.machines if name != machine.name]
+        self._cut(
+            {(machine.name, one) for one in others} | {(one, machine.name) for one in others},
+            fault.amount,
+        )
+
+    def _cut(self, pairs: set[tuple[str, str]], seconds: float) -> None:
+        self._streams.cut |= pairs
+        self._world.at(seconds, lambda: self._streams.mend(pairs))
+
+    def _reset(self, machine: Machine, fault: Fault) -> None:
+        self._streams.reset(machine.name, fault.other)
+
+    def _reset_link(self, machine: Machine, fault: Fault) -> None:
+        """The unix socket between core and gateways breaks, in the middle of a frame."""
+        self._streams.reset(machine.name, machine.name)
+
+    # --- processes ------------------------------------------------------------------------------------
+    def _pause_node(self, machine: Machine, fault: Fault) -> None:
+        for loop in machine.loops():
+            loop.pause()
+            self._world.at(fault.amount, loop.resume)
+
+    def _pause_core(self, machine: Machine, fault: Fault) -> None:
+        if machine.core is not None:
+            machine.core.loop.pause()
+            self._world.at(fault.amount, machine.core.loop.resume)
+
+    def _pause_gateway(self, machine: Machine, fault: Fault) -> None:
+        for gateway in machine.gateways.values():
+            gateway.loop.pause()
+            self._world.at(fault.amount, gateway.loop.resume)
+            return
+
+    def _kill_node(self, machine: Machine, fault: Fault) -> None:
+        if machine.is_up:
+            machine.kill()
+
+    def _kill_core(self, machine: Machine, fault: Fault) -> None:
+        machine.kill_core()
+
+    def _kill_gateway(self, machine: Machine, fault: Fault) -> None:
+        machine.kill_gateway(int(fault.amount) % machine.config.node.gateways)
+
+    def _power_cut(self, machine: Machine, fault: Fault) -> None:
+        machine.kill(power=True)
+
+    def _blackout(self, machine: Machine, fault: Fault) -> None:
+        for one in self._cluster.machines.values():
+            one.kill(power=True)
+
+    def _crash_inside(self, machine: Machine, fault: Fault) -> None:
+        """Some process of the node, or the machine, dies after so many changes of its disk."""
+        machine.crash_in = int(fault.amount)
+
+    def _hand_over(self, machine: Machine, fault: Fault) -> None:
+        member = machine.core._member if machine.core is not None else None
+        if member is not None and member.raft.transfer_leadership():
+            self._world.count("handover_started")
+
+    # --- disks, clocks ----------------------------------------------------------------------------------
+    def _slow_disk(self, machine: Machine, fault: Fault) -> None:
+        machine.sync_range_s = SLOW_SYNC_S
+
+        def fast() -> None:
+            machine.sync_range_s = SYNC_S
+
+        self._world.at(fault.amount, fast)
+
+    def _sync_fails(self, machine: Machine, fault: Fault) -> None:
+        """EIO from one of the next syncs: of a file, or of a directory."""
+        operation = ("fsync", "fdatasync", "fsync_directory")[int(fault.amount) % 3]
+        planned = machine.disk.fail(operation, 1 + int(fault.amount) // 3, "eio")
+        machine.io_errors.append(planned)
+
+    def _disk_full(self, machine: Machine, fault: Fault) -> None:
+        """Somebody else fills the disk, quicker than the node sees it coming, and frees it again."""
+        machine.disk.is_full = machine.was_full = True
+
+        def free() -> None:
+            machine.disk.is_full = False
+
+        self._world.at(fault.amount, free)
+
+    def _rot(self, machine: Machine, fault: Fault) -> None:
+        """A bit flips in one copy of a blob, or the copy is gone."""
+        store, disk = machine.store, machine.disk
+        if store is None or not self._cluster.watch.is_static:
+            return  # in a run that loses disks the copies are needed
+        with store.view() as view:
+            names = [record.blob.hex() for record in view.blobs()]
+        whole = [
+            f"{machine.blobs}/{name[-2:]}/{name}"
+            for name in names
+            if name not in self.damaged and self._is_everywhere(name)
+        ]
+        if not whole:
+            return
+        path = self._world.disk.choice(whole)
+        self.damaged.add(path.rpartition("/")[2])
+        self._world.count("blob_damaged")
+        if self._world.disk.random() < 0.3:
+            disk.lose_file(path)
+        else:
+            disk.flip_bit(path, self._world.disk.randrange(8 * disk.size(path)))
+
+    def _lose_disk(self, machine: Machine, fault: Fault) -> None:
+        """A node comes back under its name with nothing; one at a time, as is promised."""
+        if self._may_lose(machine):
+            self._world.count("disk_lost")
+            machine.wipe()
+
+    def _damage_log(self, machine: Machine, fault: Fault) -> None:
+        """A bit of the journal flips while the node is down: it finds out, and comes back as an empty one."""
+        if not self._may_lose(machine) or machine.name in self._returned:
+            return
+        machine.kill()
+        directory = f"{machine.config.node.data}/journal"
+        disk = machine.disk
+        segments = [name for name in disk.listing(directory) if name.endswith(".seg")]
+        path = f"{directory}/{segments[0]}"
+        first_records = 8 * HEADER_BYTES  # synced long ago
+        disk.flip_bit(path, first_records + self._world.disk.randrange(8 * 400))
+        self._returned.add(machine.name)
+        machine.may_be_damaged = True
+        self._world.count("log_damaged")
+
+    def _replace_member(self, machine: Machine, fault: Fault) -> None:
+        if self._may_lose(machine):
+            self._world.count("member_leaves")
+            Replacing(self._cluster, machine)
+
+    def _may_lose(self, machine: Machine) -> bool:
+        return not self._cluster.watch.is_static and self._cluster.is_complete()
+
+    def _scrub(self, machine: Machine, fault: Fault) -> None:
+        """Every node reads all its replicas."""
+        if machine.member is not None:
+            machine.member.scrubs.start_now()
+
+    def _is_everywhere(self, name: str) -> bool:
+        """The damage budget: two sound copies stay."""
+        machines = self._cluster.machines.values()
+        paths = [(one.disk, f"{one.blobs}/{name[-2:]}/{name}") for one in machines]
+        return all(path in disk.names and path in disk.durable_names for disk, path in paths)
+
+    def _clock_rate(self, machine: Machine, fault: Fault) -> None:
+        machine.clock.set_rate(fault.amount)
+
+    def _wall_clock(self, machine: Machine, fault: Fault) -> None:
+        machine.set_wall_clock(int(fault.amount * 1000))

@@ -1,0 +1,129 @@
+"""Checks at rest (``faults.md`` 2.8): all faults have ended, and everybody had time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import Corruption
+from sos.blob.store.layout import BEGUN, blob_id_of_name
+from sos.blob.store.verify import Expected, State, check_replica
+from sos.catalog.integrity.audit import audit
+from sos.catalog.schema.model import BlobId
+from sos.catalog.store.catalog_store import verify_snapshot
+from sos.catalog.store.views import View
+from tests.support.node_sim.checks import has_file
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.clients import Clients
+    from tests.support.node_sim.cluster import Cluster
+    from tests.support.node_sim.machine import Machine
+
+_READ_S: Final = 60.0
+_SCRUBBED_S: Final = 120.0
+# An interrupted copy is looked at every ten minutes, and goes at the second look.
+_FORGOTTEN_S: Final = 1300.0
+# Orphans grow old, the floor rises, a sweep comes by, files lose their names.
+_SWEPT_S: Final = 90.0
+
+
+def read_all(cluster: Cluster, clients: Clients) -> None:
+    """P1: the last keys, byte for byte through every gateway; the history judges the answers."""
+    left = clients.read_through(cluster.serving())
+    if not cluster.world.wait_for(lambda: not left, _READ_S, step_s=0.1):
+        cluster.watch.fail("P1", f"not readable at rest: {sorted(left)[:3]}")
+
+
+def check_at_rest(cluster: Cluster) -> None:
+    """P11 and P14 on every machine."""
+    watch = cluster.watch
+    _wait_clean(cluster, _SWEPT_S, step_s=1.0, with_begun=False)
+    _wait_clean(cluster, _FORGOTTEN_S, step_s=10.0, with_begun=True)
+    chains: dict[int, bytes] = {}
+    for machine in cluster.machines.values():
+        store = machine.store
+        assert store is not None
+        with store.view() as view:
+            chain = view.digests().chain
+            if chains.setdefault(view.applied_index, chain) != chain:
+                watch.fail("P11", f"the digest of {machine.name} differs at rest")
+            if problems := _disagreements(view):
+                watch.fail("P14", f"rows of {machine.name} do not agree: {problems[:3]}")
+        path = machine.catalog.directory / "scanned"
+        try:
+            store.copy_snapshot(path)
+            verify_snapshot(path)
+        except Corruption as damage:
+            watch.fail("P11", f"{machine.name}: {damage}")
+        path.unlink()
+
+
+def _disagreements(view: View) -> list[tuple[str, str]]:
+    """Counters and rows that do not fit each other, as `sos verify` finds them."""
+    problems: list[tuple[str, str]] = []
+    audit(view._transaction, lambda *found: problems.append(found), lambda _: None)
+    return problems
+
+
+def check_repaired(cluster: Cluster, damaged: set[str]) -> None:
+    """A scrub finds what nobody read, and every copy is made again (P7, scenarios 47 and 48)."""
+    leader = cluster.leader()
+    if not damaged or leader is None or leader.member is None:
+        return
+    leader.member.scrubs.start_now()
+    if not cluster.world.wait_for(lambda: not _bad(cluster, damaged), _SCRUBBED_S, step_s=1.0):
+        cluster.watch.fail("P7", f"copies are still bad after a scrub: {_bad(cluster, damaged)}")
+
+
+def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
+    """Copies that are not what the catalog names."""
+    bad = []
+    for machine in cluster.machines.values():
+        store = machine.store
+        if store is None:
+            return [f"{machine.name} is down"]
+        with store.view() as view:
+            for name in sorted(damaged):
+                record = view.blob(BlobId(bytes.fromhex(name)))
+                if record is None:
+                    continue
+                expected = Expected(
+                    blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
+                )
+                checked = check_replica(machine.disk, machine.blobs, expected)
+                if checked.state is not State.SOUND:
+                    bad.append(f"{name} at {machine.name}: {checked.why}")
+    return bad
+
+
+def _wait_clean(cluster: Cluster, seconds: float, *, step_s: float, with_begun: bool) -> None:
+    """P14. ``with_begun``: interrupted copies count as files, too."""
+
+    def garbage() -> str:
+        found = (_garbage_of(one, with_begun=with_begun) for one in cluster.machines.values())
+        return "; ".join(filter(None, found))
+
+    if not cluster.world.wait_for(lambda: not garbage(), seconds, step_s=step_s):
+        cluster.watch.fail("P14", f"after the sweep: {garbage()}")
+
+
+def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
+    """What differs between a catalog's blobs and the files beside it; empty if nothing does."""
+    store = machine.store
+    if store is None:
+        return f"{machine.name} is down"
+    with store.view() as view:
+        named = {bytes(record.blob) for record in view.blobs(limit=100_000)}
+    names = [path for path in machine.disk.names if path.startswith(f"{machine.blobs}/")]
+    if not with_begun:
+        names = [path for path in names if not path.startswith(f"{machine.blobs}/{BEGUN}/")]
+    found = {blob_id_of_name(path.rpartition("/")[2]) for path in names if has_file(machine, path)}
+    files = {bytes(blob) for blob in found if blob is not None}
+    problems = []
+    if named - files:
+        problems.append(f"{len(named - files)} named blobs have no file")
+    if files - named:
+        problems.append(f"{len(files - named)} files are named by nothing")
+    temporary = [n for n in names if "/tmp/" in n and n.count("/") > machine.blobs.count("/") + 2]
+    if temporary:
+        problems.append(f"temporary files {temporary[:2]}")
+    return f"{machine.name}: {', '.join(problems)}" if problems else ""

@@ -1,0 +1,361 @@
+"""The event loop of one simulated process: virtual time, threads that run in turn, and a death without goodbye."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextvars import Context
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from tests.support.raft_sim.world import SimClock, World
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.streams import End, Listener, Streams, Transport
+
+_TURN_S = 2e-6  # a turn takes time: a task that never waits would stop the clock for ever
+_DEFAULT_THREADS = 6
+_HAND_OVER_S = (0.00002, 0.0003)  # between a loop and its threads
+
+
+class Death(SystemExit):
+    """The process ends here, in the middle of whatever it does; asyncio lets nobody catch it."""
+
+
+@dataclass(slots=True)
+class _Pool:
+    """The threads of one executor."""
+
+    executor: Executor | None  # kept, so that its id stays its own
+    threads: int
+    running: int = 0
+    jobs: deque[tuple[asyncio.Future[Any], Callable[..., Any], tuple[Any, ...]]] = field(
+        default_factory=deque
+    )
+
+
+class SimLoop(asyncio.AbstractEventLoop):
+    """What asyncio and our code ask of a loop, on the events of a ``World``."""
+
+    def __init__(self, world: World, clock: SimClock, streams: Streams, machine: str) -> None:
+        self.world = world
+        self.clock = clock
+        self.streams = streams
+        self.machine = machine
+        self.is_dead = False
+        self.troubles: list[dict[str, Any]] = []  # what reached the exception handler
+        self.transports: dict[Transport, None] = {}
+        self.mourners: dict[int, Callable[[], None]] = {}  # told when the process dies
+        self._is_paused = False
+        self._ready: deque[asyncio.Handle] = deque()
+        self._is_turn_due = False
+        self._busy_until = 0.0
+        self._pools: dict[int, _Pool] = {}
+        self._held: list[Callable[[], None]] = []  # jobs of threads that came due in a pause
+        self._tasks = 0
+        self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
+
+    # --- life -------------------------------------------------------------------------------------
+    def pause(self) -> None:
+        """SIGSTOP."""
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """SIGCONT."""
+        if not self._is_paused:
+            return
+        self._is_paused = False
+        held, self._held = self._held, []
+        for job in held:
+            self.world.at(0.0, job)
+        self._schedule()
+
+    @property
+    def runs(self) -> bool:
+        return not self.is_dead and not self._is_paused
+
+    def die(self) -> None:
+        """Nothing of this process runs any more, no ``finally`` has an effect: its edges are dead with it."""
+        if self.is_dead:
+            return
+        self.is_dead = True
+        current = asyncio.current_task(self) if asyncio._get_running_loop() is self else None
+        tasks = [task for task in asyncio.all_tasks(self) if task is not current]
+        for task in sorted(tasks, key=lambda task: int(task.get_name())):
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+            self._end(task.get_coro())
+        if current is not None:
+            current._log_destroy_pending = False  # type: ignore[attr-defined]
+        self._ready.clear()
+        self._held.clear()
+        for told in list(self.mourners.values()):
+            told()
+
+    def _end(self, coroutine: Any) -> None:
+        """Unwind now, in a fixed order, and not when the collector comes by."""
+        before = asyncio._get_running_loop()
+        asyncio._set_running_loop(self)
+        try:
+            coroutine.close()
+        except (Exception, Death):  # noqa: BLE001 - whatever its last words are, nobody hears them
+            return
+        finally:
+            asyncio._set_running_loop(before)
+
+    # --- turns ------------------------------------------------------------------------------------
+    def _schedule(self) -> None:
+        if self._ready and not self._is_turn_due and self.runs:
+            self._is_turn_due = True
+            self.world.at(max(self._busy_until - self.world.now, 0.0) + _TURN_S, self._turn)
+
+    def _turn(self) -> None:
+        self._is_turn_due = False
+        if not self.runs:
+            return
+        if self.world.now < self._busy_until:  # it was made due by the turn that still lasts
+            self._schedule()
+            return
+        asyncio._set_running_loop(self)
+        sys.set_asyncgen_hooks(finalizer=self._close_generator)
+        try:
+            for _ in range(len(self._ready)):
+                handle = self._ready.popleft()
+                if not handle.cancelled():
+                    handle._run()
+                if self.is_dead:
+                    return
+        except Death:
+            assert self.is_dead, "a death that nobody noted"
+            return
+        finally:
+            asyncio._set_running_loop(None)
+            self._busy_until = self.world.now + self.clock.spent_s
+            self.clock.spent_s = 0.0
+        self._schedule()
+
+    def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
+        if not self.is_dead:
+            self.create_task(generator.aclose())
+
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        handle = asyncio.Handle(callback, args, self, context)
+        if not self.is_dead:
+            self._ready.append(handle)
+            self._schedule()
+        return handle
+
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
+    def call_later(  # type: ignore[override]
+        self,
+        delay: float,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        return self.call_at(self.time() + delay, callback, *args, context=context)
+
+    def call_at(  # type: ignore[override]
+        self,
+        when: float,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        if not self.is_dead:
+            self._arm(timer)
+        return timer
+
+    def _arm(self, timer: asyncio.TimerHandle) -> None:
+        left_s = max(timer.when() - self.time(), 0.0) / self.clock.rate
+        self.world.at(left_s, lambda: self._ring(timer))
+
+    def _ring(self, timer: asyncio.TimerHandle) -> None:
+        if self.is_dead or timer.cancelled():
+            return
+        if self.time() + 1e-4 < timer.when():  # the clock slowed down meanwhile
+            self._arm(timer)
+            return
+        self._ready.append(timer)
+        self._schedule()
+
+    def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
+        """Its event comes and finds it cancelled."""
+
+    def time(self) -> float:
+        return self.clock.monotonic()
+
+    # --- tasks ------------------------------------------------------------------------------------
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(  # type: ignore[override]
+        self,
+        coro: Coroutine[Any, Any, Any],
+        *,
+        name: str | None = None,
+        context: Context | None = None,
+    ) -> asyncio.Task[Any]:
+        self._tasks += 1
+        task = asyncio.Task(coro, loop=self, name=str(self._tasks), context=context)
+        if self.is_dead:
+            coro.close()  # it never begins
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+        return task
+
+    # --- threads ----------------------------------------------------------------------------------
+    def run_in_executor(  # type: ignore[override]
+        self, executor: Executor | None, func: Callable[..., Any], *args: Any
+    ) -> asyncio.Future[Any]:
+        future = self.create_future()
+        pool = self._pools.get(id(executor))
+        if pool is None:
+            threads = _DEFAULT_THREADS
+            if isinstance(executor, ThreadPoolExecutor):
+                threads = executor._max_workers
+            pool = self._pools[id(executor)] = _Pool(executor, threads)
+        pool.jobs.append((future, func, args))
+        self._start_jobs(pool)
+        return future
+
+    def _start_jobs(self, pool: _Pool) -> None:
+        while pool.jobs and pool.running < pool.threads:
+            pool.running += 1
+            self.world.at(self.world.process.uniform(*_HAND_OVER_S), lambda: self._work(pool))
+
+    def _work(self, pool: _Pool) -> None:
+        """A thread takes the next job, and is done with it when its disk is."""
+        if self._waits(lambda: self._work(pool)):
+            return
+        while pool.jobs:
+            future, func, args = pool.jobs.popleft()
+            if not future.cancelled():
+                break
+        else:
+            pool.running -= 1
+            return
+        result: Any = None
+        error: BaseException | None = None
+        try:
+            result = func(*args)
+        except Death:
+            assert self.is_dead, "a death that nobody noted"
+            return
+        except BaseException as raised:  # noqa: BLE001 - as concurrent.futures does
+            error = raised
+        finally:
+            took_s, self.clock.spent_s = self.clock.spent_s, 0.0
+        delay_s = took_s + self.world.process.uniform(*_HAND_OVER_S)
+        self.world.at(delay_s, lambda: self._done(pool, future, result, error))
+
+    def _done(
+        self, pool: _Pool, future: asyncio.Future[Any], result: Any, error: BaseException | None
+    ) -> None:
+        if self._waits(lambda: self._done(pool, future, result, error)):
+            return
+        pool.running -= 1
+        self._start_jobs(pool)
+        if future.done():
+            return
+        if error is None:
+            future.set_result(result)
+        elif isinstance(error, StopIteration):
+            future.set_exception(RuntimeError("a job raised StopIteration"))
+        else:
+            future.set_exception(error)
+
+    def _waits(self, job: Callable[[], None]) -> bool:
+        """Whether ``job`` cannot run now, or never will."""
+        if self._is_paused and not self.is_dead:
+            self._held.append(job)
+        return not self.runs
+
+    # --- sockets: ``streams.py`` --------------------------------------------------------------------
+    async def create_connection(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+    ) -> tuple[Transport, asyncio.BaseProtocol]:
+        end = await self.streams.connect(self, f"{host}:{port}")
+        return await self._attached(end, protocol_factory())
+
+    async def _attached(
+        self, end: End, protocol: asyncio.BaseProtocol
+    ) -> tuple[Transport, asyncio.BaseProtocol]:
+        """Once the protocol knows its transport."""
+        transport = self.streams.attach(self, end, protocol)
+        made = asyncio.Event()
+        self.call_soon(made.set)
+        await made.wait()
+        return transport, protocol
+
+    async def connect_accepted_socket(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.BaseProtocol], sock: Any
+    ) -> tuple[Transport, asyncio.BaseProtocol]:
+        return await self._attached(self.streams.taken(sock), protocol_factory())
+
+    async def sock_connect(self, sock: Any, address: Any) -> None:
+        """``sock`` is a real one that is never used but as a name."""
+        self.streams.give(sock, await self.streams.connect(self, f"{address[0]}:{address[1]}"))
+
+    async def create_server(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        *,
+        sock: Listener,
+        backlog: int = 0,
+    ) -> SimServer:
+        def accept() -> None:
+            while sock.backlog:
+                end, _ = sock.accept()
+                self.streams.attach(self, self.streams.taken(end), protocol_factory())
+
+        self.add_reader(sock, accept)
+        return SimServer(self, sock)
+
+    def add_reader(  # type: ignore[override]
+        self, fd: Any, callback: Callable[..., object], *args: Any
+    ) -> None:
+        fd.add_reader(self, callback)
+
+    def remove_reader(self, fd: Any) -> bool:
+        return bool(fd.remove_reader(self))
+
+    # --- what is asked of any loop ------------------------------------------------------------------
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self.is_dead:
+            return
+        if self._handler is not None:
+            self._handler(self, context)
+        else:
+            self.troubles.append(context)
+
+    def set_exception_handler(self, handler: Any) -> None:
+        self._handler = handler
+
+    def get_debug(self) -> bool:
+        return False
+
+    def is_running(self) -> bool:
+        return True
+
+    def is_closed(self) -> bool:
+        return self.is_dead
+
+
+class SimServer:
+    """What ``create_server`` returns, as far as it is used."""
+
+    def __init__(self, loop: SimLoop, listener: Listener) -> None:
+        self._loop = loop
+        self._listener = listener
+
+    def close(self) -> None:
+        self._listener.remove_reader(self._loop)

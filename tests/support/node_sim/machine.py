@@ -1,0 +1,354 @@
+"""One machine: its disk and sockets, and the processes of a node on it, composed as ``sos serve`` composes them."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import socket
+from pathlib import Path
+from typing import Final, NoReturn, Protocol, cast
+
+from sos.blob.store.layout import FAN_OUT
+from sos.catalog.schema.model import FormationRecord
+from sos.catalog.store.apply import Entry
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.bootstrap.identity import DataDirectory
+from sos.config.model import Config
+from sos.node import startup
+from sos.node.inheritance import Inheritance
+from sos.node.replica import Member
+from sos.raft.api import NodeId
+from sos.raft.log.journal import FileJournal
+from tests.support.faults.simdisk import PlannedFault, SimDisk
+from tests.support.node_sim.catalog import NodeCatalog, ObservedStore
+from tests.support.node_sim.disk import ProcessDisk
+from tests.support.node_sim.loop import Death, SimLoop
+from tests.support.node_sim.processes import TOKEN, SimCore, SimGateway
+from tests.support.node_sim.streams import Listener, Streams
+from tests.support.raft_sim.world import SimClock, SimIds, World
+
+SYNC_S: Final = (0.0001, 0.001)
+_RESTART_S: Final = (0.05, 1.0)  # of a gateway, by its supervisor
+
+
+class Watcher(Protocol):
+    """Who checks the promises."""
+
+    def opened(self, machine: Machine) -> None:
+        """A core has its journal and its catalog, and is about to take part."""
+
+    def applied(
+        self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
+    ) -> None:
+        """An entry is in an open transaction of the catalog; ``chain`` is the digest after it."""
+
+    def stopped(self, machine: Machine, code: int, why: str) -> None:
+        """A process ended itself."""
+
+    def dropped(self, machine: Machine, name: str) -> None:
+        """A blob file is about to lose its name."""
+
+    def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
+        """A core sends a Raft frame."""
+
+
+class Machine:
+    """A node's machine; what happens on it, ``watcher`` is told."""
+
+    def __init__(
+        self,
+        *,
+        world: World,
+        streams: Streams,
+        config: Config,
+        watcher: Watcher,
+    ) -> None:
+        self.world = world
+        self.streams = streams
+        self.config = config
+        self.name = config.node.name
+        self.clock = SimClock(world)
+        self.ids = SimIds(world.process)
+        self.sync_range_s = SYNC_S
+        self.crash_in: int | None = None  # changes of the disk until somebody dies
+        self._durable_index = 0
+        self.crash_takes_power: bool | None = None  # None: drawn
+        self.life = 0  # of the node: rises when it starts and when it ends
+        self.link_listener: Listener | None = None
+        self.core: SimCore | None = None
+        self.gateways: dict[int, SimGateway] = {}
+        self.node_id = NodeId("")
+        self.may_be_damaged = False
+        self.is_leaving = False  # somebody asked for its removal
+        # When its wall clock was last set, and its offset in ms until then.
+        self.former_clock = (0.0, 0)
+        self.was_full = False  # its disk: processes may have ended for that
+        self.io_errors: list[PlannedFault] = []  # of syncs, whose process has not ended yet
+        self.journal: FileJournal | None = None  # also a dead core's: it tells what its disk has
+        self._watcher = watcher
+        self.place(config)
+        self._make_disk()
+        self.catalog = NodeCatalog(Path(config.node.data) / "catalog")
+        self.write_back()
+
+    def place(self, config: Config) -> None:
+        """Its node, which does not run, is started at these addresses from now on."""
+        self.config = config
+        self._listeners = [
+            self.streams.listen(self.name, str(config.node.listen)),
+            self.streams.listen(self.name, str(config.node.blob_listen)),
+        ]
+
+    def _make_disk(self) -> None:
+        """An empty disk; what LMDB, pins and copies of the catalog need lies beside it in real files."""
+        data = self.config.node.data
+        self.disk = SimDisk()
+        parents = [str(path) for path in reversed(Path(data).parents) if str(path) != "/"]
+        for path in (*parents, data):
+            self.disk.mkdir(path)
+            self.disk.fsync_directory(path.rpartition("/")[0] or "/")
+        shutil.rmtree(data, ignore_errors=True)
+        for part in ("catalog", "blobs/pins"):
+            (Path(data) / part).mkdir(parents=True)
+
+    def write_back(self) -> None:
+        """What a file system does by itself, now and then."""
+        self.disk.write_back()
+        self.world.at(self.world.disk.uniform(0.2, 5.0), self.write_back)
+
+    # --- the supervisor -----------------------------------------------------------------------------
+    @property
+    def is_up(self) -> bool:
+        return self.core is not None
+
+    def start(self) -> None:
+        """`sos serve`."""
+        assert self.core is None
+        self._open_ports()
+        self.core = SimCore.start(self)
+        for number in range(self.config.node.gateways):
+            self.gateways[number] = SimGateway.start(self, number)
+
+    def _open_ports(self) -> None:
+        self.life += 1
+        self.world.note(f"{self.name} starts")
+        self.streams.power_on(self.name)
+        for listener in self._listeners:
+            listener.is_open = True
+
+    def _close_ports(self) -> None:
+        for listener in self._listeners:
+            listener.close()
+
+    def kill(self, *, power: bool = False) -> None:
+        """SIGKILL to all processes of the node, or with ``power`` the machine's end."""
+        self.life += 1
+        self.crash_in = None
+        if power:
+            self.streams.power_off(self.name)
+        for gateway in list(self.gateways.values()):
+            self._end(gateway.loop, gateway.disk)
+        self.gateways.clear()
+        if self.core is not None:
+            self._end_core()
+        self._close_ports()
+        if power:
+            self.disk.power_loss(self.world.disk)
+            self.catalog.lose_power(self.world.disk)
+        self.world.note(f"{self.name} is down {power=}")
+        self.world.count("power_loss" if power else "crash")
+
+    def kill_core(self) -> None:
+        """The supervisor stops the node a moment after its core; who restarts it is outside."""
+        if self.core is None:
+            return
+        self._end_core()
+        life = self.life
+
+        def stop() -> None:
+            if life == self.life:
+                self.kill()
+
+        self.world.at(self.world.process.uniform(0.0, 0.3), stop)
+
+    def _end_core(self) -> None:
+        core, self.core = self.core, None
+        assert core is not None
+        self._end(core.loop, core.disk)
+        if self.link_listener is not None:
+            self.link_listener.close()
+        assert self.durable_index >= 0  # as it stands when the core ends
+        self.catalog.core_died()
+
+    def kill_gateway(self, number: int) -> None:
+        """The supervisor starts another one."""
+        if number not in self.gateways:
+            return
+        self.world.note(f"{self.name} gateway {number} dies")
+        self.world.count("gateway_crash")
+        self._end_gateway(number)
+        life = self.life
+
+        def restart() -> None:
+            if life == self.life and self.core is not None:
+                self.gateways[number] = SimGateway.start(self, number)
+
+        self.world.at(self.world.process.uniform(*_RESTART_S), restart)
+
+    def process_ends(self, loop: SimLoop, code: int) -> None:
+        """One process of the node, whichever it is. ``code``: negative for a signal; all are the same here."""
+        if self.core is not None and self.core.loop is loop:
+            self.kill_core()
+        for number, gateway in list(self.gateways.items()):
+            if gateway.loop is loop:
+                self.kill_gateway(number)
+
+    def _end_gateway(self, number: int) -> None:
+        gateway = self.gateways.pop(number)
+        self._end(gateway.loop, gateway.disk)
+
+    def _end(self, loop: SimLoop, disk: ProcessDisk) -> None:
+        for transport in list(loop.transports):
+            transport.die()
+        loop.die()
+        for lock in disk.locks:
+            lock.close()
+
+    def loops(self) -> list[SimLoop]:
+        """Of the processes that live."""
+        cores = [] if self.core is None else [self.core.loop]
+        return cores + [gateway.loop for gateway in self.gateways.values()]
+
+    def set_wall_clock(self, offset_ms: int) -> None:
+        """So far from the true time."""
+        if offset_ms != self.clock.wall_offset_ms:
+            self.former_clock = (self.world.now, self.clock.wall_offset_ms)
+            self.clock.wall_offset_ms = offset_ms
+
+    def heal(self) -> None:
+        """Whatever was done to it ends, and its node runs."""
+        self.crash_in = None
+        self.sync_range_s = SYNC_S
+        self.disk.planned.clear()
+        self.disk.is_full = False
+        self.clock.set_rate(1.0)
+        self.set_wall_clock(0)
+        for loop in self.loops():
+            loop.resume()
+        if self.gateways and not self.is_up:
+            self.kill()  # its core is gone, and its supervisor was about to notice
+        if not self.is_up:
+            self.start()
+
+    def wipe(self) -> None:
+        """All disks are lost."""
+        if self.is_up or self.gateways:
+            self.kill(power=True)
+        self.catalog.close()
+        self.node_id = NodeId("")  # who it will be, its next start decides
+        self.journal, self._durable_index = None, 0
+        self._make_disk()
+        self.catalog = NodeCatalog(Path(self.config.node.data) / "catalog")
+
+    # --- how a process ends itself ------------------------------------------------------------------
+    def exits(self, loop: SimLoop, code: int, why: str) -> NoReturn:
+        """``os._exit`` in the process of ``loop``."""
+        why = why.replace(self.config.node.data, self.name)  # its place differs from run to run
+        self.world.note(f"{self.name} exits {code}: {why}")
+        if loop in self.loops():
+            self._watcher.stopped(self, code, why)
+            self.process_ends(loop, code)
+        raise Death
+
+    # --- what processes do to the disk: ``Owner`` of their views ---------------------------------------
+    def is_gone(self) -> NoReturn:
+        raise Death
+
+    def sync_s(self) -> float:
+        return self.world.disk.uniform(*self.sync_range_s)
+
+    def moves(self, old: str, new: str) -> None:
+        data = self.config.node.data
+        if old == f"{data}/catalog":  # put aside by a node that comes back as an empty member
+            self.catalog.close()
+            shutil.rmtree(old)
+            Path(old).mkdir()
+        elif new.startswith(f"{data}/blobs/tmp/") and old.split("/")[-2] in FAN_OUT:
+            self._watcher.dropped(self, old.rpartition("/")[2])
+
+    def changed(self, loop: SimLoop) -> None:
+        if self.crash_in is None:
+            return
+        self.crash_in -= 1
+        if self.crash_in > 0:
+            return
+        self.crash_in = None
+        self.world.count("crash_inside")
+        takes_power = self.crash_takes_power
+        if takes_power is None:
+            takes_power = self.world.process.random() < 0.5
+        if takes_power:
+            self.kill(power=True)
+        else:
+            self.process_ends(loop, -signal.SIGKILL)
+        raise Death
+
+    # --- what is composed ---------------------------------------------------------------------------
+    def new_loop(self) -> SimLoop:
+        """Of a process; what it does not have is never asked of it."""
+        return SimLoop(self.world, self.clock, self.streams, self.name)  # type: ignore[abstract]
+
+    def inheritance(self, gateway: int) -> Inheritance:
+        node, blob = self._listeners
+        return Inheritance(
+            config=self.config,
+            gateway=gateway,
+            link_token=TOKEN,
+            sockets={"node": cast(socket.socket, node), "blob": cast(socket.socket, blob)},
+        )
+
+    def open_catalog(
+        self,
+        directory: DataDirectory,
+        record: FormationRecord,
+        journal: FileJournal,
+        dedupe_entries: int,
+    ) -> CatalogStore:
+        self.catalog.core_opens()
+        store = startup.open_catalog(directory, record, journal, dedupe_entries)
+        observed = self.catalog.core_opened(
+            store, lambda entry, results, chain: self._watcher.applied(self, entry, results, chain)
+        )
+        self.journal = journal
+        delete = journal.deleteEntriesFrom
+
+        def delete_counted(position: int) -> None:
+            self.world.count("log_truncated", position < len(journal))
+            delete(position)
+
+        journal.deleteEntriesFrom = delete_counted  # type: ignore[method-assign, assignment]
+        if journal.recovered.torn_tail:
+            self.world.count("torn_tail")
+        self.node_id = directory.identity.node
+        self._watcher.opened(self)
+        return cast(CatalogStore, observed)
+
+    @property
+    def store(self) -> ObservedStore | None:
+        return self.catalog.store
+
+    @property
+    def member(self) -> Member | None:
+        """The core's part in Raft, once there is one."""
+        return None if self.core is None else self.core._member
+
+    @property
+    def blobs(self) -> str:
+        return f"{self.config.node.data}/blobs"
+
+    @property
+    def durable_index(self) -> int:
+        """What the catalog keeps whatever happens."""
+        if self.catalog.store is not None:
+            self._durable_index = self.catalog.store.inner.durable_index
+        return self._durable_index

@@ -1,0 +1,281 @@
+"""Clients whose requests are about more than one key: deletes in batches, whole listings, uploads that somebody aborts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.commands import DeleteEntry, ListedPart
+from sos.catalog.schema.model import AccessKeyId, Stored, UploadId, WriteCondition
+from sos.catalog.schema.results import DeletedMany, Rejection, UploadCreated
+from sos.service.catalog_client import SERVED_INDEX
+from sos.service.requests import CompleteRequest, CreateUploadRequest, PutRequest, Target
+from tests.support.checkers.history import Kind, Op
+from tests.support.checkers.walks import Page, disorder
+from tests.support.node_sim.clients import (
+    ANSWERS,
+    BUCKET,
+    HEADERS,
+    SIZES,
+    Body,
+    body_of,
+    etag_of,
+    written,
+)
+from tests.support.node_sim.recording import Refused
+
+if TYPE_CHECKING:
+    from sos.node.gateway import UseCases
+    from tests.support.node_sim.clients import Clients, Content
+    from tests.support.node_sim.processes import SimGateway
+    from tests.support.node_sim.recording import Ended, Work
+    from tests.support.raft_sim.world import World
+
+_KEY: Final = AccessKeyId("AKROOT")
+# UTF-8 orders them as they stand here, UTF-16 does not; some lie between the keys of other clients.
+_SHELF: Final = ("a", "a/b", "a0", "g000003.", "g9", "é", "\uffee", "\U0001f600")
+_UNKNOWN_MAX: Final = 12  # then fresh keys: the checker's cost grows with what is pending
+_UPLOADS_PER_KEY: Final = 4
+
+
+class Visitors:
+    """One client of each kind, beside ``clients``, and until these stop."""
+
+    def __init__(self, clients: Clients, world: World) -> None:
+        self._clients = clients
+        self._recorder = clients.recorder
+        self._world = world
+        self._draw = Random(f"{world.seed}/visitors")
+        self._shelf: tuple[str, ...] = _SHELF
+        self._shelf_unknown = 0
+        self._uploads = 0
+        self._upload_key = ""
+        for turn in (self._keep, self._walk, self._race):
+            self._later(turn)
+
+    def _later(self, turn: Callable[[SimGateway], None], mean_s: float = 0.4) -> None:
+        """Take ``turn`` after a while, as soon as any gateway may be asked."""
+
+        def look() -> None:
+            if not self._clients.is_on:
+                return
+            gateway = self._clients.gateway(self._draw)
+            if gateway is None:
+                self._later(turn)
+            else:
+                turn(gateway)
+
+        self._world.at(self._draw.expovariate(1 / mean_s), look)
+
+    def _new(self, gateway: SimGateway, kind: Kind, key: str) -> tuple[Op, UseCases, Target]:
+        op, cases, target = self._clients.read_op(key, gateway)
+        return replace(op, kind=kind), cases, target
+
+    # --- keys that are put one by one, and deleted together -------------------------------------------
+    def _keep(self, gateway: SimGateway) -> None:
+        if self._shelf_unknown > _UNKNOWN_MAX:
+            self._shelf = tuple(f"{key}{self._recorder.number()}" for key in _SHELF)
+            self._shelf_unknown = 0
+        ops, work = self._put(gateway) if self._draw.random() < 0.75 else self._sweep(gateway)
+
+        def ended(outcome: str, _: Sequence[Op]) -> None:
+            self._shelf_unknown += outcome == "unknown"
+            self._later(self._keep, 0.2)
+
+        self._recorder.attempt(gateway, ops, work, ended)
+
+    def _put(self, gateway: SimGateway) -> tuple[Sequence[Op], Work]:
+        op, cases, target = self._new(gateway, Kind.PUT, self._draw.choice(self._shelf))
+        piece = (op.id, self._draw.choice(SIZES))
+        op = replace(op, value=etag_of(body_of(*piece)))
+        self._clients.contents[op.value] = (piece,)
+
+        async def work() -> Sequence[Op]:
+            body = Body(body_of(*piece), 0.0, tells_length=True)
+            return [written(op, await cases.objects.put(PutRequest(target, HEADERS), body))]
+
+        return [op], work
+
+    def _sweep(self, gateway: SimGateway) -> tuple[Sequence[Op], Work]:
+        """DeleteObjects: one answer for each key, each true (P5); some only if they hold what they never held."""
+        ops, entries = [], []
+        for key in self._draw.sample(self._shelf, self._draw.randint(1, 5)):
+            op, cases, _ = self._new(gateway, Kind.DELETE, key)
+            if self._draw.random() < 0.2:
+                stale = etag_of(b"never written")
+                op = replace(op, kind=Kind.CONDITIONAL_DELETE, condition=stale)
+            ops.append(op)
+            entries.append(DeleteEntry(key=key, etag=op.condition or None))
+
+        async def work() -> Sequence[Op]:
+            result = await cases.objects.delete_many(_KEY, BUCKET, tuple(entries))
+            if not isinstance(result, DeletedMany):
+                raise Refused(str(result))
+            self._world.count("deleted_together")
+            answers = []
+            for op, outcome in zip(ops, result.outcomes, strict=True):
+                answer = ANSWERS.get(outcome) if isinstance(outcome, Rejection) else "ok"
+                if answer is not None:
+                    answers.append(replace(op, answer=answer))
+            return answers
+
+        return ops, work
+
+    # --- listings, page by page through any gateway ---------------------------------------------------
+    def _walk(self, gateway: SimGateway) -> None:
+        self._world.count("walk")
+        self._next_page(gateway, [], self._draw.choice([1, 2, 3, 7]))
+
+    def _next_page(self, gateway: SimGateway, walk: list[Page], size: int) -> None:
+        """Ask for the page after those of ``walk``, as often as it takes."""
+        called, found = self._world.now, list[Page]()
+        after = "" if not walk else walk[-1].last or ""
+        cases = gateway.cases
+        assert cases is not None
+
+        async def work() -> Sequence[Op]:
+            page = await cases.buckets.list_keys(
+                _KEY, BUCKET, prefix="", delimiter="", after=after, limit=size, ends_inside=True
+            )
+            if isinstance(page, Rejection):
+                raise Refused(str(page))
+            found.append(
+                Page(
+                    id=self._recorder.number(),
+                    called=called,
+                    returned=called,
+                    after=after,
+                    last=page.last if page.truncated else None,
+                    listed=tuple((one.key, one.etag) for one in page.objects),
+                    node=gateway.machine.name,
+                    position=(SERVED_INDEX.get(), 0),
+                )
+            )
+            return []
+
+        def ended(outcome: str, _: Sequence[Op]) -> None:
+            if outcome == "ok":
+                page = replace(found[0], returned=self._world.now)
+                walk.append(page)
+                self._recorder.pages.append(page)
+                if page.last is None:
+                    self._recorder.wrong += [f"P6: {text}" for text in disorder(walk)]
+                    self._world.count("walk_ended")
+                    self._later(self._walk, 1.0)
+                    return
+            self._later(lambda other: self._next_page(other, walk, size), 0.03)
+
+        self._recorder.attempt(gateway, [], work, ended)
+
+    # --- uploads that one client completes while another aborts ---------------------------------------
+    def _race(self, gateway: SimGateway) -> None:
+        """All parts are there; then a Complete and an Abort, in any order, perhaps at once."""
+        if self._uploads % _UPLOADS_PER_KEY == 0:
+            self._upload_key = f"u{self._recorder.number():06d}"
+        self._uploads += 1
+        key = self._upload_key
+        _, cases, target = self._new(gateway, Kind.PUT, key)
+        content = tuple(
+            (self._recorder.number(), self._draw.choice(SIZES))
+            for _ in range(self._draw.randint(1, 2))
+        )
+        begun: list[UploadId] = []
+
+        async def prepare() -> Sequence[Op]:
+            created = await cases.uploads.create(
+                CreateUploadRequest(target, HEADERS, None, composite=False)
+            )
+            if not isinstance(created, UploadCreated):
+                raise Refused(str(created))
+            upload = await cases.uploads.find(target, created.upload)
+            if isinstance(upload, Rejection):
+                self._recorder.wrong.append(f"P8: upload of {key} is not found: {upload}")
+                raise Refused(str(upload))
+            for number, piece in enumerate(content, start=1):
+                body = Body(body_of(*piece), 0.0, tells_length=True)
+                done = await cases.uploads.put_part(
+                    target, upload, number, body, is_checksum_sent=False
+                )
+                if isinstance(done, Rejection):
+                    raise Refused(str(done))
+            begun.append(created.upload)
+            return []
+
+        def ended(outcome: str, _: Sequence[Op]) -> None:
+            if outcome != "ok":
+                self._later(self._race)
+                return
+            left = [self._complete, self._abort]
+
+            def over(outcome: str, _: Sequence[Op]) -> None:
+                left.pop()
+                if not left:
+                    self._later(lambda other: self._look_up(other, target, begun[0]), 0.01)
+
+            for act in tuple(left):
+                self._later(
+                    lambda other, act=act: act(other, target, begun[0], content, over),  # type: ignore[misc]
+                    self._draw.choice([0.001, 0.05]),
+                )
+
+        self._recorder.attempt(gateway, [], prepare, ended)
+
+    def _complete(
+        self, gateway: SimGateway, target: Target, upload: UploadId, content: Content, ended: Ended
+    ) -> None:
+        op, cases, _ = self._new(gateway, Kind.COMPLETE, target.key)
+        md5s = [etag_of(body_of(*piece)) for piece in content]
+        value = f"{etag_of(bytes.fromhex(''.join(md5s)))}-{len(md5s)}"
+        self._clients.contents[value] = content
+        op = replace(op, upload=upload.hex(), value=value)
+        parts = [ListedPart(number=number, etag=md5) for number, md5 in enumerate(md5s, start=1)]
+
+        async def work() -> Sequence[Op]:
+            result = await cases.uploads.complete(
+                CompleteRequest(
+                    target=target,
+                    upload=upload,
+                    parts=tuple(parts),
+                    condition=WriteCondition(),
+                    checksum=None,
+                    composite=None,
+                    size_bytes=None,
+                )
+            )
+            if result is Rejection.NO_SUCH_UPLOAD:
+                self._world.count("complete_too_late")
+                return [replace(op, answer="404")]
+            assert isinstance(result, Stored), result
+            return [replace(op, answer="ok", position=(result.commit_index, 0))]
+
+        self._recorder.attempt(gateway, [op], work, ended)
+
+    def _abort(
+        self, gateway: SimGateway, target: Target, upload: UploadId, _: Content, ended: Ended
+    ) -> None:
+        op, cases, _target = self._new(gateway, Kind.ABORT, "")
+        op = replace(op, upload=upload.hex())
+
+        async def work() -> Sequence[Op]:
+            result = await cases.uploads.abort(target, upload)
+            if isinstance(result, Rejection) and result is not Rejection.NO_SUCH_UPLOAD:
+                raise Refused(str(result))
+            self._world.count("aborted")
+            return [replace(op, answer="404" if isinstance(result, Rejection) else "ok")]
+
+        self._recorder.attempt(gateway, [op], work, ended)
+
+    def _look_up(self, gateway: SimGateway, target: Target, upload: UploadId) -> None:
+        """ListParts: an upload that is over has none, whoever ended it."""
+        op, cases, _ = self._new(gateway, Kind.PARTS, "")
+        op = replace(op, upload=upload.hex())
+
+        async def work() -> Sequence[Op]:
+            found = await cases.uploads.list_parts(target, upload, after=0, limit=10)
+            if isinstance(found, Rejection) and found is not Rejection.NO_SUCH_UPLOAD:
+                raise Refused(str(found))
+            return [replace(op, listed=None if isinstance(found, Rejection) else {})]
+
+        self._recorder.attempt(gateway, [op], work, lambda *_: self._later(self._race, 1.0))

@@ -1,0 +1,209 @@
+"""The processes of a node, composed as ``sos.core`` and ``sos.node.gateway`` compose them, without ports and signals."""
+
+from __future__ import annotations
+
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NoReturn, cast
+
+from sos.base.errors import (
+    EXIT_BUG,
+    EXIT_DAMAGE,
+    EXIT_DISK,
+    Corruption,
+    FatalStop,
+    MadeByNewer,
+    StartRefused,
+    Unavailable,
+)
+from sos.base.telemetry import Metrics
+from sos.catalog.store.catalog_store import check_sum, verify_snapshot
+from sos.host.disk import is_disk_fault, start_refusal
+from sos.link import CoreLink
+from sos.link.server import LinkServer
+from sos.node import startup
+from sos.node.core import CoreProcess
+from sos.node.gateway import Edges, Gateway, UseCases, open_gateway, open_jobs, open_use_cases
+from sos.raft.api import NodeId
+from tests.support.node_sim.catalog import SharedReader
+from tests.support.node_sim.checks import EXIT_GATEWAY
+from tests.support.node_sim.disk import ProcessDisk
+from tests.support.node_sim.loop import SimLoop
+from tests.support.node_sim.streams import Listener
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.machine import Machine
+
+TOKEN: Final = "token"
+
+
+class LinkSocket:
+    """The unix socket of one machine (``sos.link.path.Address``), as one process sees it."""
+
+    def __init__(self, machine: Machine, loop: SimLoop) -> None:
+        self._machine = machine
+        self._loop = loop
+
+    def listen(self) -> socket.socket:
+        listener = self._machine.link_listener = Listener(
+            self._machine.streams, self._machine.name, f"link/{self._machine.name}"
+        )
+        return cast(socket.socket, listener)
+
+    def connect(self) -> socket.socket:
+        listener = self._machine.link_listener
+        if listener is None or not listener.is_open:
+            raise ConnectionRefusedError("no core listens")
+        return cast(socket.socket, self._machine.streams.pair(self._machine.name, listener))
+
+    def remove(self) -> None:
+        """The file is in nobody's way."""
+
+    def close(self) -> None:
+        """There is no descriptor."""
+
+
+class SimCore(CoreProcess):
+    """A core without signals and admin port."""
+
+    loop: SimLoop
+    disk: ProcessDisk
+    machine: Machine
+
+    @classmethod
+    def start(cls, machine: Machine) -> SimCore:
+        """A process; it may be dead when this returns."""
+        self = cls.__new__(cls)
+        self._member = None
+        self.machine = machine
+        self.loop = machine.new_loop()
+        self.disk = ProcessDisk(machine.disk, self.loop, machine)
+        self.loop.set_exception_handler(self._on_loop_error)
+        self.loop.call_soon(lambda: self.loop.create_task(self._main()))
+        return self
+
+    async def _main(self) -> None:
+        """As ``sos.node.core_main``, without the child that reads the catalog first."""
+        machine, config = self.machine, self.machine.config
+        try:
+            opened = startup.open_directory(
+                config, disk=self.disk, ids=machine.ids, clock=machine.clock
+            )
+            startup.check_parts(opened.directory)
+            CoreProcess.__init__(
+                self,
+                machine.inheritance(-1),
+                opened,
+                clock=machine.clock,
+                ids=machine.ids,
+                disk=self.disk,
+                open_catalog=machine.open_catalog,
+            )
+            self._link = LinkServer(
+                address=LinkSocket(machine, self.loop), token=TOKEN, handler=self
+            )
+            await self._link.start()
+            self._make_transport()
+            self._watch_sends()
+            await self._become_member()
+        except (StartRefused, FatalStop, MadeByNewer) as error:
+            self.stop_now(error)
+        except OSError as error:
+            refused = start_refusal(config.node.data, error)
+            if refused is None:
+                raise
+            self.stop_now(refused)
+
+    def _watch_sends(self) -> None:
+        send = self._transport.send
+
+        def watched(peer: NodeId, frame: bytes, /) -> bool:
+            self.machine._watcher.sent(self.machine, peer, frame)
+            return send(peer, frame)
+
+        self._transport.send = watched  # type: ignore[method-assign]
+
+    def stop_now(self, error: BaseException) -> NoReturn:
+        code = EXIT_BUG
+        if isinstance(error, FatalStop | StartRefused):
+            code = error.exit_code
+        elif is_disk_fault(error):
+            code = EXIT_DISK
+        elif isinstance(error, Corruption):
+            code = EXIT_DAMAGE
+        if code == EXIT_DAMAGE and hasattr(self, "_directory"):
+            self._note_damage(str(error))
+        self.machine.exits(self.loop, code, f"{type(error).__name__}: {error}")
+
+
+class SimGateway:
+    """A gateway without an S3 port: clients call its use cases."""
+
+    def __init__(self, machine: Machine, number: int) -> None:
+        self.machine = machine
+        self.number = number
+        self.loop = machine.new_loop()
+        self.disk = ProcessDisk(machine.disk, self.loop, machine)
+        self.parts: Gateway | None = None
+        self.cases: UseCases | None = None
+
+    @classmethod
+    def start(cls, machine: Machine, number: int) -> SimGateway:
+        self = cls(machine, number)
+        self.loop.call_soon(lambda: self.loop.create_task(self._main()))
+        return self
+
+    async def _main(self) -> None:
+        """As ``sos.node.gateway``."""
+        machine = self.machine
+        link = CoreLink(
+            address=LinkSocket(machine, self.loop),
+            gateway=self.number,
+            token=TOKEN,
+            clock=machine.clock,
+            ids=machine.ids,
+        )
+        link.start()
+        state = await link.wait_formed()
+        edges = Edges(
+            clock=machine.clock,
+            ids=machine.ids,
+            disk=self.disk,
+            open_reader=lambda _: SharedReader(machine.catalog),
+            verify_copy=_verify,
+            scan_catalog=self._scan,
+            die=self._die,
+        )
+        stack = AsyncExitStack()
+        try:
+            gateway = await open_gateway(
+                machine.inheritance(self.number), link, state, stack, edges, Metrics()
+            )
+        except FatalStop as error:
+            self._die(error)
+        except OSError as error:  # its supervisor starts another one
+            machine.exits(self.loop, EXIT_GATEWAY, str(error))
+        if self.number == 0:
+            open_jobs(gateway, stack)
+        self.cases = open_use_cases(gateway, stack, ThreadPoolExecutor(2))
+        self.parts = gateway
+        link.set_serving()
+        machine.world.note(f"{machine.name} gateway {self.number} serves")
+
+    async def _scan(self, directory: Path) -> None:
+        """As ``scan_running``, in this process."""
+        with SharedReader(self.machine.catalog).view() as view:
+            check_sum(view, directory)
+
+    def _die(self, error: FatalStop) -> NoReturn:
+        self.machine.exits(self.loop, error.exit_code, str(error))
+
+
+async def _verify(path: Path) -> None:
+    """As ``verify_in_child``, in this process."""
+    try:
+        verify_snapshot(path)
+    except Corruption as error:
+        raise Unavailable(f"the copy is damaged: {error}") from error

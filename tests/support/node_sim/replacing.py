@@ -1,0 +1,50 @@
+"""A member leaves for good and comes back as a new one: what a person does with `sos member`, repeated until it is done."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.cluster import Cluster
+    from tests.support.node_sim.machine import Machine
+
+_ASK_S: Final = 0.5
+
+
+class Replacing:
+    """One machine's way out and in again."""
+
+    def __init__(self, cluster: Cluster, machine: Machine) -> None:
+        self._cluster = cluster
+        self._machine = machine
+        self._leaver = machine.node_id
+        machine.is_leaving = True
+        self._ask_removal()
+
+    def _ask_removal(self) -> None:
+        if self._machine.is_leaving and not self._is_forgotten():  # until it ended as a removed one
+            self._cluster.ask_change({"action": "remove", "name": self._machine.name})
+            self._cluster.world.at(_ASK_S, self._ask_removal)
+            return
+        self._machine.is_leaving = False
+        self._cluster.world.count("member_removed")
+        self._machine.wipe()
+        self._ask_admission()
+
+    def _is_forgotten(self) -> bool:
+        """It is off the list, and lost its disk before it heard so: nobody will end as removed."""
+        leader = self._cluster.leader()
+        if self._machine.node_id == self._leaver or leader is None or leader.member is None:
+            return False
+        names = {node.partition("@")[0] for node in leader.member.raft.members.nodes}
+        return self._machine.name not in names
+
+    def _ask_admission(self) -> None:
+        machine, leader = self._machine, self._cluster.leader()
+        member = None if leader is None else leader.member
+        if member is not None and machine.node_id in member.raft.members.nodes:
+            self._cluster.world.count("member_added")
+            return
+        address = str(machine.config.node.address)
+        self._cluster.ask_change({"action": "add", "name": machine.name, "address": address})
+        self._cluster.world.at(_ASK_S, self._ask_admission)

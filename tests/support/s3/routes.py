@@ -1,0 +1,256 @@
+"""One request of every kind that the S3 port answers, and every way to say who sends it."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import json
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from sos.s3.routing.target import Kind
+from tests.support.s3.raw_client import (
+    Credentials,
+    Mode,
+    RawClient,
+    RawResponse,
+    Signer,
+    canonical_query,
+    crc32_base64,
+    sign_v2,
+    string_to_sign_v2,
+)
+
+BUCKET = "guarded"
+KEY = "secret"
+Pairs = tuple[tuple[str, str], ...]
+_UPLOAD = ("uploadId", "0" * 32)
+_TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
+_DELETE = b"<Delete><Object><Key>scratch</Key></Object></Delete>"
+_FORM = "multipart/form-data; boundary=x"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route:
+    """A request, and what its owner is answered whenever it is sent again. ``reads``: it changes nothing."""
+
+    method: str
+    path: str
+    status: int
+    code: str = ""
+    query: Pairs = ()
+    headers: Pairs = ()
+    body: bytes = b""
+    reads: bool = False
+
+    @property
+    def target(self) -> str:
+        pairs = canonical_query(self.query)
+        return f"{self.path}?{pairs}" if pairs else self.path
+
+
+def _bucket(method: str, status: int, code: str = "", **more: object) -> Route:
+    return Route(method=method, path=f"/{BUCKET}", status=status, code=code, **more)  # type: ignore[arg-type]
+
+
+def _object(method: str, status: int, code: str = "", key: str = KEY, **more: object) -> Route:
+    return Route(method=method, path=f"/{BUCKET}/{key}", status=status, code=code, **more)  # type: ignore[arg-type]
+
+
+def _of(selector: str) -> Pairs:
+    return ((selector, ""),)
+
+
+ROUTES: dict[Kind, Route] = {
+    Kind.LIST_BUCKETS: Route(method="GET", path="/", status=200, reads=True),
+    Kind.CREATE_BUCKET: _bucket("PUT", 200),
+    Kind.HEAD_BUCKET: _bucket("HEAD", 200, reads=True),
+    Kind.DELETE_BUCKET: _bucket("DELETE", 409, "BucketNotEmpty"),
+    Kind.GET_BUCKET_LOCATION: _bucket("GET", 200, query=_of("location"), reads=True),
+    Kind.LIST_OBJECTS: _bucket("GET", 200, reads=True),
+    Kind.LIST_OBJECTS_V2: _bucket("GET", 200, query=(("list-type", "2"),), reads=True),
+    Kind.LIST_OBJECT_VERSIONS: _bucket("GET", 200, query=_of("versions"), reads=True),
+    Kind.GET_BUCKET_SETTING: _bucket("GET", 404, "NoSuchBucketPolicy", query=_of("policy"), reads=True),
+    Kind.PUT_BUCKET_SETTING: _bucket("PUT", 400, "MalformedPolicy", query=_of("policy"), body=b"{}"),
+    Kind.DELETE_BUCKET_SETTING: _bucket("DELETE", 204, query=_of("policy")),
+    Kind.GET_BUCKET_POLICY_STATUS: _bucket("GET", 404, "NoSuchBucketPolicy", query=_of("policyStatus"), reads=True),
+    Kind.GET_BUCKET_ACL: _bucket("GET", 200, query=_of("acl"), reads=True),
+    Kind.PUT_BUCKET_ACL: _bucket("PUT", 200, query=_of("acl"), headers=(("x-amz-acl", "private"),)),
+    Kind.GET_BUCKET_VERSIONING: _bucket("GET", 200, query=_of("versioning"), reads=True),
+    Kind.PUT_BUCKET_VERSIONING: _bucket("PUT", 400, "MalformedXML", query=_of("versioning"), body=b"<x/>"),
+    Kind.LIST_MULTIPART_UPLOADS: _bucket("GET", 200, query=_of("uploads"), reads=True),
+    Kind.DELETE_OBJECTS: _bucket("POST", 200, query=_of("delete"), headers=(("x-amz-checksum-crc32", crc32_base64(_DELETE)),), body=_DELETE),
+    Kind.POST_OBJECT: _bucket("POST", 204, headers=(("content-type", _FORM),)),
+    Kind.PREFLIGHT: _object("OPTIONS", 403, "AccessForbidden", headers=(("origin", "http://a"), ("access-control-request-method", "GET")), reads=True),
+    Kind.GET_SUBRESOURCE: _bucket("GET", 404, "NoSuchWebsiteConfiguration", query=_of("website"), reads=True),
+    Kind.PUT_SUBRESOURCE: _bucket("PUT", 200, query=_of("logging"), body=b"<BucketLoggingStatus/>"),
+    Kind.DELETE_SUBRESOURCE: _bucket("DELETE", 204, query=_of("website")),
+    Kind.UNSUPPORTED: _object("GET", 501, "NotImplemented", query=_of("torrent"), reads=True),
+    Kind.PUT_OBJECT: _object("PUT", 200, key="scratch", body=b"new"),
+    Kind.GET_OBJECT: _object("GET", 200, reads=True),
+    Kind.HEAD_OBJECT: _object("HEAD", 200, reads=True),
+    Kind.DELETE_OBJECT: _object("DELETE", 204, key="scratch"),
+    Kind.GET_OBJECT_TAGGING: _object("GET", 200, query=_of("tagging"), reads=True),
+    Kind.PUT_OBJECT_TAGGING: _object("PUT", 200, query=_of("tagging"), body=_TAGS),
+    Kind.DELETE_OBJECT_TAGGING: _object("DELETE", 204, query=_of("tagging")),
+    Kind.GET_OBJECT_ATTRIBUTES: _object("GET", 200, query=_of("attributes"), headers=(("x-amz-object-attributes", "ETag"),), reads=True),
+    Kind.GET_OBJECT_ACL: _object("GET", 200, query=_of("acl"), reads=True),
+    Kind.PUT_OBJECT_ACL: _object("PUT", 200, query=_of("acl"), headers=(("x-amz-acl", "private"),)),
+    Kind.GET_OBJECT_LOCK: _object("GET", 400, "InvalidRequest", query=_of("retention"), reads=True),
+    Kind.PUT_OBJECT_LOCK: _object("PUT", 400, "MalformedXML", query=_of("legal-hold"), body=b"<x/>"),
+    Kind.CREATE_MULTIPART_UPLOAD: _object("POST", 200, query=_of("uploads")),
+    Kind.UPLOAD_PART: _object("PUT", 404, "NoSuchUpload", query=(("partNumber", "1"), _UPLOAD), body=b"new"),
+    Kind.LIST_PARTS: _object("GET", 404, "NoSuchUpload", query=(_UPLOAD,), reads=True),
+    Kind.COMPLETE_MULTIPART_UPLOAD: _object("POST", 400, "MalformedXML", query=(_UPLOAD,), body=b"<x/>"),
+    Kind.ABORT_MULTIPART_UPLOAD: _object("DELETE", 404, "NoSuchUpload", query=(_UPLOAD,)),
+}  # fmt: skip
+UPLOADS = frozenset({Kind.PUT_OBJECT, Kind.UPLOAD_PART})  # which take bodies in chunks
+
+
+# --- who sends it ---------------------------------------------------------------------------------
+Send = Callable[[RawClient, Route, Credentials], RawResponse]
+
+
+def plain(client: RawClient, route: Route, target: str = "", *headers: str) -> RawResponse:
+    """The request as it is, with these header lines more."""
+    own = [f"{name}: {value}" for name, value in route.headers]
+    if route.method in ("PUT", "POST"):
+        own.append(f"Content-Length: {len(route.body)}")
+    lines = [f"{route.method} {target or route.target} HTTP/1.1", f"Host: {client.authority}"]
+    client.send("\r\n".join([*lines, *own, *headers, "", ""]).encode() + route.body)
+    return client.receive(route.method)
+
+
+def _signed(mode: Mode, *, has_trailer: bool = False) -> Send:
+    def send(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+        client.signer = Signer(credentials)
+        return client.request(
+            route.method,
+            route.path,
+            query=route.query,
+            headers=dict(route.headers),
+            body=route.body,
+            mode=mode,
+            trailer=("x-amz-checksum-crc32", crc32_base64(route.body)) if has_trailer else None,
+        )
+
+    return send
+
+
+def _presigned(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+    target = Signer(credentials).presign(
+        route.method, client.authority, route.path, query=route.query, headers=dict(route.headers)
+    )
+    return plain(client, route, target)
+
+
+def _twice(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+    """In the header and in the query, each valid by itself."""
+    signer = Signer(credentials)
+    target = signer.presign(
+        route.method, client.authority, route.path, query=route.query, headers=dict(route.headers)
+    )
+    headers = {"host": client.authority, "x-amz-date": signer.stamp(), **dict(route.headers)}
+    value, _ = signer.authorization(
+        *(route.method, route.path, route.query, headers, "UNSIGNED-PAYLOAD", signer.stamp())
+    )
+    stamp = f"x-amz-date: {signer.stamp()}"
+    return plain(client, route, target, stamp, f"Authorization: {value}")
+
+
+def _signature_v2(route: Route, credentials: Credentials, date: str) -> str:
+    text = string_to_sign_v2(route.method, route.path, route.query, dict(route.headers), date)
+    return sign_v2(credentials.secret_key, text)
+
+
+def signed_v2(
+    client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
+) -> RawResponse:
+    """Signature Version 2 in the header."""
+    date = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(time.time() - ago_s))
+    value = f"AWS {credentials.access_key}:{_signature_v2(route, credentials, date)}"
+    return plain(client, route, "", f"Date: {date}", f"Authorization: {value}")
+
+
+def presigned_v2(
+    client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
+) -> RawResponse:
+    """Signature Version 2 in a URL that was valid for five minutes ``ago_s`` ago."""
+    expires = str(int(time.time() - ago_s) + 300)
+    pairs = (
+        ("AWSAccessKeyId", credentials.access_key),
+        ("Expires", expires),
+        ("Signature", _signature_v2(route, credentials, expires)),
+    )
+    return plain(client, route, f"{route.path}?{canonical_query([*route.query, *pairs])}")
+
+
+def _form_v2(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+    policy = _policy({"key": "scratch"})
+    fields = {
+        "key": "scratch",
+        "AWSAccessKeyId": credentials.access_key,
+        "policy": policy,
+        "signature": sign_v2(credentials.secret_key, policy),
+    }
+    return _send_form(client, route, fields)
+
+
+def _policy(fields: dict[str, str]) -> str:
+    conditions = [{"bucket": BUCKET}, *({name: value} for name, value in fields.items())]
+    policy = {"expiration": "2099-01-01T00:00:00Z", "conditions": conditions}
+    return base64.b64encode(json.dumps(policy).encode()).decode()
+
+
+def _form(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
+    """A browser's form with a signed policy, sent wherever the route leads."""
+    signer = Signer(credentials)
+    stamp = signer.stamp()
+    fields = {
+        "key": "scratch",
+        "x-amz-algorithm": "AWS4-HMAC-SHA256",
+        "x-amz-credential": f"{credentials.access_key}/{signer.scope(stamp)}",
+        "x-amz-date": stamp,
+    }
+    fields["policy"] = _policy(fields)
+    signature = hmac.new(signer.key(stamp), fields["policy"].encode(), hashlib.sha256)
+    fields["x-amz-signature"] = signature.hexdigest()
+    return _send_form(client, route, fields)
+
+
+def _send_form(client: RawClient, route: Route, fields: dict[str, str]) -> RawResponse:
+    parts = [
+        f'--x\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n'
+        for name, value in fields.items()
+    ]
+    file = (
+        '--x\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\nnew\r\n--x--\r\n'
+    )
+    body = "".join([*parts, file]).encode()
+    headers = {**dict(route.headers), "content-type": _FORM}
+    lines = [f"{name}: {value}" for name, value in headers.items()]
+    head = [f"{route.method} {route.target} HTTP/1.1", f"Host: {client.authority}", *lines]
+    client.send("\r\n".join([*head, f"Content-Length: {len(body)}", "", ""]).encode() + body)
+    return client.receive(route.method)
+
+
+FORMS: dict[str, Send] = {
+    "none": lambda client, route, _: plain(client, route),
+    "header": _signed(Mode.SIGNED),
+    "presigned": _presigned,
+    "unsigned payload": _signed(Mode.UNSIGNED),
+    "signed chunks": _signed(Mode.CHUNKED),
+    "signed chunks and trailer": _signed(Mode.CHUNKED_TRAILER, has_trailer=True),
+    "unsigned chunks and trailer": _signed(Mode.UNSIGNED_TRAILER, has_trailer=True),
+    "form": _form,
+    "SigV2": signed_v2,
+    "SigV2 in the query": presigned_v2,
+    "SigV2 form": _form_v2,
+    "header and query": _twice,
+}
+CHUNKED = frozenset(name for name in FORMS if "chunks" in name)
+SIGV2 = tuple(name for name in FORMS if "SigV2" in name)
+POSTED = ("form", "SigV2 form")
+NEVER = {"header and query": "InvalidArgument"}

@@ -1,0 +1,176 @@
+"""Accounts, and what apply itself refuses of who may do what (decision 47)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from sos.catalog.schema.commands import (
+    CreateAccessKey,
+    CreateAccount,
+    CreateBucket,
+    DeleteBucket,
+    PutBucketSetting,
+    PutObjectAcl,
+)
+from sos.catalog.schema.model import (
+    ANONYMOUS,
+    ROOT_ACCOUNT,
+    AccessKeyId,
+    AccountId,
+    BucketSetting,
+    ObjectRecord,
+    Stored,
+    account_number,
+)
+from sos.catalog.schema.results import Done, Rejection
+from tests.support.samples.catalog import ROOT, copy, delete, inline_body, put
+from tests.unit.catalog.test_rules import Catalog
+
+TEAM = AccountId("0a" * 32)
+KEY = AccessKeyId("TEAMKEY")
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> Catalog:
+    """With a bucket of the root account, and an account with a key."""
+    catalog = Catalog(tmp_path / "catalog")
+    assert catalog.do(CreateAccount(account=TEAM, name="team", created_ms=1)) == Done(existed=False)
+    key = CreateAccessKey(access_key=KEY, secret_key="s", created_ms=1, account=TEAM)
+    assert catalog.do(key) == Done(existed=False)
+    return catalog
+
+
+def open_bucket(catalog: Catalog, bucket: str = "bucket") -> int:
+    """Any change of who may do what; the epoch that it begins."""
+    before = epoch_of(catalog, bucket)
+    setting = PutBucketSetting(
+        access_key=ROOT,
+        bucket=bucket,
+        setting=BucketSetting.OWNERSHIP,
+        document=b"ObjectWriter",
+        access_epoch=before,
+    )
+    assert catalog.do(setting) == Done(existed=False)
+    return epoch_of(catalog, bucket)
+
+
+def epoch_of(catalog: Catalog, bucket: str = "bucket") -> int:
+    with catalog.store.view() as view:
+        record = view.bucket(bucket)
+    assert record is not None
+    return record.access_epoch
+
+
+def test_accounts_are_made_once(catalog: Catalog) -> None:
+    """One name, one account; a key needs one that is there."""
+    again = CreateAccount(account=TEAM, name="team", created_ms=2)
+    assert catalog.do(again) is Rejection.ACCOUNT_EXISTS
+    other = AccountId("0b" * 32)
+    key = CreateAccessKey(access_key=AccessKeyId("K"), secret_key="s", created_ms=1, account=other)
+    assert catalog.do(key) is Rejection.NO_SUCH_ACCOUNT
+    with catalog.store.view() as view:
+        assert [account.name for account in view.accounts(limit=10)] == ["team"]
+        assert view.account(account_number(other)) is None
+        assert view.scan_digest() == view.digests().record_sum
+
+
+def test_a_bucket_belongs_to_the_account_of_its_creator(catalog: Catalog) -> None:
+    """Its name is taken for all; nobody else changes it, and nobody without a key makes one."""
+    mine = CreateBucket(access_key=KEY, bucket="mine", created_ms=1)
+    assert catalog.do(mine) == Done(existed=False)
+    assert catalog.do(mine) is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
+    theirs = replace(mine, access_key=ROOT)
+    assert catalog.do(theirs) is Rejection.BUCKET_ALREADY_EXISTS
+    nobodys = replace(mine, access_key=ANONYMOUS, bucket="nobodys")
+    assert catalog.do(nobodys) is Rejection.INVALID_ACCESS_KEY
+    for bucket, stranger in (("mine", ROOT), ("bucket", KEY)):
+        for command in (
+            put("k", bucket=bucket, access_key=stranger),
+            replace(delete("k", bucket=bucket), access_key=stranger),
+            DeleteBucket(access_key=stranger, bucket=bucket),
+        ):
+            assert catalog.do(command) is Rejection.ACCESS_CHANGED
+        nameless = put("k", bucket=bucket, access_key=ANONYMOUS)
+        assert catalog.do(nameless) is Rejection.INVALID_ACCESS_KEY
+
+
+def test_a_write_is_admitted_at_one_epoch(catalog: Catalog) -> None:
+    """What was judged before a change is refused after it, for the owner too (design 5.1)."""
+    epoch = open_bucket(catalog)
+    for stale in (0, epoch - 1, epoch + 1):
+        assert catalog.do(replace(put("k"), access_epoch=stale)) is Rejection.ACCESS_CHANGED
+    for key in (ROOT, KEY, ANONYMOUS):
+        assert isinstance(catalog.do(replace(put("k", access_key=key), access_epoch=epoch)), Stored)
+    assert catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket")) is Rejection.ACCESS_CHANGED
+
+
+def test_both_ends_of_a_copy_are_admitted(catalog: Catalog) -> None:
+    """The source's bucket has an epoch of its own (scenario 83)."""
+    catalog.do(put("a", inline_body(1)))
+    catalog.do(CreateBucket(access_key=KEY, bucket="mine", created_ms=1))
+    theirs = replace(copy("a", "b", bucket="mine"), access_key=KEY)
+    assert catalog.do(theirs) is Rejection.ACCESS_CHANGED
+    epoch = open_bucket(catalog)
+    assert catalog.do(theirs) is Rejection.ACCESS_CHANGED
+    assert isinstance(catalog.do(replace(theirs, source_access_epoch=epoch)), Stored)
+
+
+def test_whose_an_object_is(catalog: Catalog) -> None:
+    """With an ACL its writer's, without one the bucket owner's."""
+    epoch = open_bucket(catalog)
+
+    def owner(key: AccessKeyId, acl: str) -> str:
+        catalog.do(replace(put("k", access_key=key), access_epoch=epoch, acl=acl))
+        record = catalog.object("k")
+        assert record is not None
+        return record.owner
+
+    assert owner(KEY, "private") == TEAM
+    assert owner(KEY, "") == ""
+    assert owner(ROOT, "public-read") == ""
+    assert owner(ANONYMOUS, "private") == "nobody"
+    catalog.do(CreateBucket(access_key=KEY, bucket="mine", created_ms=1))
+    own = CreateBucket(
+        access_key=KEY,
+        bucket="open",
+        created_ms=1,
+        settings=((BucketSetting.OWNERSHIP, b"ObjectWriter"),),
+    )
+    catalog.do(own)
+    written = put("k", bucket="open", access_key=ROOT)
+    catalog.do(replace(written, access_epoch=epoch_of(catalog, "open"), acl="private"))
+    with catalog.store.view() as view:
+        bucket = view.bucket("open")
+        assert bucket is not None
+        record = view.object(bucket.bucket_id, "k")
+    assert record is not None
+    assert record.owner == ROOT_ACCOUNT
+
+
+def test_an_acl_replaces_the_one_that_was_seen(catalog: Catalog) -> None:
+    """It may be what allowed the request: another one meanwhile, or another object, and it is judged again."""
+    epoch = open_bucket(catalog)
+    catalog.do(replace(put("k", access_key=KEY), access_epoch=epoch, acl="private"))
+    command = PutObjectAcl(
+        access_key=KEY,
+        bucket="bucket",
+        key="k",
+        acl="public-read",
+        seen_acl="private",
+        seen_owner=TEAM,
+        access_epoch=epoch,
+    )
+    for other in (
+        replace(command, seen_acl=""),
+        replace(command, seen_owner=AccountId("")),
+        replace(command, access_epoch=0),
+    ):
+        assert catalog.do(other) is Rejection.ACCESS_CHANGED
+    assert isinstance(catalog.do(command), Stored)
+    record = catalog.object("k")
+    assert isinstance(record, ObjectRecord)
+    assert (record.acl, record.owner) == ("public-read", TEAM)
+    assert catalog.do(command) is Rejection.ACCESS_CHANGED

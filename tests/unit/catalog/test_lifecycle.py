@@ -1,0 +1,465 @@
+"""What falls due when (s3.md 1.3; UG: lifecycle-expire-general-considerations, with the examples of the documentation)."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import closing
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.catalog.schema.commands import (
+    Command,
+    CreateUpload,
+    DeleteObject,
+    DueUpload,
+    DueVersion,
+    Expire,
+    PutBucketSetting,
+    PutObjectTags,
+    SetVersioning,
+)
+from sos.catalog.schema.lifecycle import (
+    DAY_MS,
+    LifecycleRule,
+    Rules,
+    first_abort,
+    first_expiry,
+    midnight_after,
+    pack_rules,
+    unpack_rules,
+)
+from sos.catalog.schema.model import (
+    NULL_VERSION,
+    BucketSetting,
+    Expiry,
+    Stored,
+    StoredHeaders,
+    Versioning,
+    VersionNumber,
+)
+from sos.catalog.schema.results import Done, Result, UploadCreated
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.service.catalog_client import CatalogAccess
+from sos.workers.lifecycle import ExpiryWalk, _prefixes
+from tests.support.s3.endpoint import DirectLink, StoreViews
+from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run, with_calls
+
+NOON = 1_760_011_200_000 // DAY_MS * DAY_MS + DAY_MS // 2
+
+
+def rule(**more: object) -> LifecycleRule:
+    return replace(LifecycleRule(name="rule", is_enabled=True), **more)  # type: ignore[arg-type]
+
+
+def ms(year: int, month: int, day: int, hour: int = 0, minute: int = 0, second: int = 0) -> int:
+    moment = datetime(year, month, day, hour, minute, second, tzinfo=UTC)
+    return int(moment.timestamp()) * 1000
+
+
+@pytest.mark.parametrize(
+    ("written", "days", "due"),
+    [
+        ((2014, 1, 15, 10, 30), 3, (2014, 1, 19)),  # the example of the documentation
+        ((2014, 1, 15, 0, 0, 1), 1, (2014, 1, 17)),
+        ((2014, 1, 15, 23, 59, 59), 1, (2014, 1, 17)),
+        ((2014, 1, 15), 1, (2014, 1, 17)),
+    ],
+)
+def test_ages_end_at_a_midnight(written: tuple[int, ...], days: int, due: tuple[int, ...]) -> None:
+    """Rounded up to the next midnight UTC, never down."""
+    assert rule(days=days).expiry_ms(ms(*written)) == ms(*due)
+    assert midnight_after(ms(*written)) > ms(*written)
+
+
+def test_a_time_that_no_header_can_say_is_the_last_one() -> None:
+    assert rule(days=(1 << 31) - 1).expiry_ms(NOON) == ms(9999, 12, 31)
+
+
+@pytest.mark.parametrize(
+    ("more", "covered"),
+    [
+        ({}, "abcd"),
+        ({"prefix": "a"}, "a"),
+        ({"is_enabled": False}, ""),
+        ({"tags": (("t", "1"),)}, "b"),
+        ({"tags": (("t", "1"), ("u", ""))}, ""),
+        ({"larger_than": 5}, "cd"),
+        ({"larger_than": 5, "smaller_than": 9}, "c"),
+    ],
+)
+def test_filters(more: dict[str, object], covered: str) -> None:
+    """All conditions of a filter hold; sizes are exclusive."""
+    one = rule(**more)
+    keys = {"a": (1, ()), "b": (5, (("t", "1"),)), "c": (6, ()), "d": (9, ())}
+    assert "".join(key for key, (size, tags) in keys.items() if one.covers(key, size, tags)) == (
+        covered
+    )
+
+
+def _lifecycle(*rules: LifecycleRule) -> PutBucketSetting:
+    return PutBucketSetting(
+        access_key=ROOT,
+        bucket="bucket",
+        setting=BucketSetting.LIFECYCLE,
+        document=pack_rules(rules),
+    )
+
+
+def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) -> None:
+    """The result of a write names it, so every release must name the same: as if each rule were asked."""
+    choose = random.Random(1).choice
+    amounts = (None, None, 0, 1, 2, 1 << 30, 1 << 31)
+    dates = (None, 0, midnight_after(NOON), midnight_after(NOON + DAY_MS), 1 << 60, 1 << 61)
+    tags = ((), (), (("a", "1"),), (("a", "2"),), (("a", "1"), ("b", "")))
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        run(store, Log(), create_bucket(), put("k"))
+        with store.view() as view:
+            written = view.object(view.buckets()[0].bucket_id, "k")
+    assert written is not None
+
+    def earliest(found: list[tuple[int | None, str]]) -> Expiry | None:
+        due = [Expiry(when_ms, name) for when_ms, name in found if when_ms is not None]
+        return min(due, key=lambda one: one.when_ms, default=None)
+
+    for _ in range(1000):
+        rules = Rules(
+            rule(
+                name=name, is_enabled=choose((True, True, False)), prefix=choose((None, "a", "ab", "é")),
+                tags=choose(tags), larger_than=choose((None, None, 0, 1)),
+                smaller_than=choose((None, None, 0, 2)), days=choose(amounts),
+                date_ms=choose(dates), abort_days=choose(amounts),
+            )
+            for name in "zyxwvutsrq"
+        )  # fmt: skip
+        key, size_bytes, has = (
+            choose(("a", "abc", "b", "é\U0010ffff")),
+            choose((0, 1, 2)),
+            choose(tags),
+        )
+        record = replace(written, modified_ms=NOON, size_bytes=size_bytes, tags=has)
+
+        assert first_expiry(rules, key, record) == earliest(
+            [(one.expiry_ms(NOON), one.name) for one in rules if one.covers(key, size_bytes, has)]
+        )
+        assert first_abort(rules, key, NOON) == earliest(
+            [(one.abort_ms(NOON), one.name) for one in rules if one.covers(key, 0, ())]
+        )
+
+
+def test_writes_do_not_each_ask_a_thousand_rules(tmp_path: Path) -> None:
+    """400 of them in one entry held every core for a second, and cost an election. New rules count from their place on."""
+    log, count = Log(), 100
+    many = _lifecycle(*(rule(name=str(n), days=2000 - n, prefix="jk"[n % 2]) for n in range(1000)))
+    commands: list[Command] = [*[put("k")] * count, _lifecycle(rule(name="new", days=1)), put("k")]
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        run(store, log, create_bucket(), many, put("k"))
+
+        results, calls = with_calls(lambda: run(store, log, *commands))
+
+    named = [one.expiry[1] for one in results if isinstance(one, Stored) and one.expiry]
+    assert named == ["999"] * count + ["new"]
+    assert calls < 600 * count
+
+
+def test_other_bytes_are_no_rules() -> None:
+    """Apply reads the document, and may not fail over it."""
+    rules = (rule(days=1), rule(name="other", prefix="p/", tags=(("a", "b"),), date_ms=0))
+    assert unpack_rules(pack_rules(rules)) == rules
+    data = pack_rules(rules)
+    assert unpack_rules(b"rules") == ()
+    assert unpack_rules(b"") == ()
+    for at in range(len(data)):
+        unpack_rules(data[:at] + bytes([data[at] ^ 0x55]) + data[at + 1 :])
+
+
+def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
+    """Writes in turn into 33 buckets had each read its rules anew, in apply: that cost elections."""
+    documents = [pack_rules([rule(days=days)]) for days in range(1, 100)]
+    first = [unpack_rules(data) for data in documents]
+    assert all(unpack_rules(data) is rules for data, rules in zip(documents, first, strict=True))
+
+    for filler in "abc":
+        unpack_rules(pack_rules([rule(prefix=filler * 8_000_000)]))
+        assert unpack_rules(documents[0]) is first[0], "what is in use stays"
+    assert unpack_rules(documents[1]) is not first[1]
+
+
+# --- a bucket under rules ---------------------------------------------------------------------------
+class Bed:
+    """A catalog, and the walk over it on a clock that the test moves."""
+
+    def __init__(self, path: Path) -> None:
+        self.store = CatalogStore.create(path, formation())
+        self.link = DirectLink(self.store)
+        access = CatalogAccess(self.link, StoreViews(self.store))
+        self.walk = ExpiryWalk(access, ManualClock())
+        self.now_ms = NOON
+        self.do(create_bucket())
+
+    def do(self, command: Command) -> Result:
+        return asyncio.run(self.link.propose(command))
+
+    def put(self, key: str, **more: object) -> Stored:
+        command = replace(put(key), modified_ms=self.now_ms, **more)  # type: ignore[arg-type]
+        result = self.do(command)
+        assert isinstance(result, Stored)
+        return result
+
+    def create_upload(self, key: str) -> UploadCreated:
+        command = CreateUpload(
+            access_key=ROOT,
+            bucket="bucket",
+            key=key,
+            random=b"rrrrrrrr",
+            initiated_ms=self.now_ms,
+            headers=StoredHeaders(),
+        )
+        result = self.do(command)
+        assert isinstance(result, UploadCreated)
+        return result
+
+    def delete(self, key: str, version: VersionNumber | None = None) -> None:
+        self.do(
+            DeleteObject(
+                access_key=ROOT, bucket="bucket", key=key, modified_ms=self.now_ms, version=version
+            )
+        )
+
+    def rules(self, *rules: LifecycleRule) -> None:
+        self.do(
+            PutBucketSetting(
+                access_key=ROOT,
+                bucket="bucket",
+                setting=BucketSetting.LIFECYCLE,
+                document=pack_rules(rules) if rules else None,
+            )
+        )
+
+    def version(self, state: Versioning) -> None:
+        self.do(SetVersioning(access_key=ROOT, bucket="bucket", versioning=state))
+
+    def pass_days(self, days: float) -> None:
+        """Time goes by, then the walk comes."""
+        self.now_ms += round(days * DAY_MS)
+        asyncio.run(self.walk.run(self.now_ms))
+
+    def versions(self) -> list[tuple[str, bool, bool]]:
+        """(key, latest, marker) of each."""
+        with self.store.view() as view:
+            bucket = view.bucket("bucket")
+            assert bucket is not None
+            page = view.list_versions(bucket.bucket_id, limit=1000)
+            assert view.scan_digest() == view.digests().record_sum
+            return [
+                (one.key, latest, one.is_marker)
+                for one, latest in zip(page.versions, page.is_latest, strict=True)
+            ]
+
+    def keys(self) -> str:
+        return " ".join(key for key, latest, marker in self.versions() if latest and not marker)
+
+
+@pytest.fixture
+def bed(tmp_path: Path) -> Bed:
+    return Bed(tmp_path / "catalog")
+
+
+def test_objects_go_at_midnight(bed: Bed) -> None:
+    """An unversioned bucket: for good, never early, and only what the rule covers."""
+    bed.rules(rule(prefix="log/", days=1))
+    expiry = bed.put("log/a").expiry
+    assert expiry == Expiry(midnight_after(NOON + DAY_MS), "rule")
+    assert bed.put("log").expiry is None
+    bed.pass_days(1.4)
+    bed.put("log/late")
+    bed.pass_days(0.0999)
+    assert bed.keys() == "log log/a log/late"
+    bed.pass_days(0.0001)
+    assert bed.keys() == "log log/late"
+    bed.pass_days(2)
+    assert bed.keys() == "log"
+
+
+def test_what_a_walk_saw_is_judged_again(bed: Bed) -> None:
+    """Linearizable with concurrent writes: overwritten, tagged or configured otherwise meanwhile, it stays."""
+    bed.rules(rule(days=1, tags=(("t", "1"),)))
+    bed.put("k", tags=(("t", "1"),))
+    later = NOON + 9 * DAY_MS
+    seen = Expire(bucket="bucket", now_ms=later, versions=(DueVersion("k", 0),))
+
+    bed.do(PutObjectTags(access_key=ROOT, bucket="bucket", key="k", tags=()))
+    assert bed.do(seen) == Done(existed=False)
+    bed.put("k", tags=(("t", "1"),))
+    bed.rules()
+    assert bed.do(seen) == Done(existed=False)
+    bed.rules(rule(is_enabled=False, days=1))
+    assert bed.do(seen) == Done(existed=False)
+    bed.rules(rule(days=1))
+    bed.now_ms = later
+    bed.put("k")
+    assert bed.do(seen) == Done(existed=False)
+    assert bed.do(replace(seen, now_ms=later + 2 * DAY_MS)) == Done()
+    assert bed.keys() == ""
+
+
+def test_apply_trusts_no_walk(bed: Bed) -> None:
+    """Whatever is proposed as due: the marker over older versions, the newest noncurrent one, the current one as if it were not,
+    and an upload that no rule covers stay."""
+    bed.version(Versioning.ENABLED)
+    bed.rules(
+        rule(prefix="k", noncurrent_days=1, newer_noncurrent=1, removes_markers=True, abort_days=1),
+        rule(prefix="n", noncurrent_days=1),
+    )
+    old = [bed.put("k").version for _ in range(3)]
+    bed.delete("k")
+    current = bed.put("n").version
+    upload = bed.create_upload("other").upload
+    proposed = Expire(
+        bucket="bucket",
+        now_ms=NOON + 9 * DAY_MS,
+        versions=(
+            DueVersion("k", 0),
+            *(DueVersion("k", 0, version) for version in old),
+            DueVersion("n", 1, current),
+        ),
+        uploads=(DueUpload(upload, 0),),
+    )
+    bed.do(proposed)
+    assert bed.versions() == [("k", True, True), ("k", False, False), ("n", True, False)]
+    with bed.store.view() as view:
+        assert view.upload(upload) is not None
+
+
+def test_a_date_lets_go_of_what_is_there_and_of_what_comes(bed: Bed) -> None:
+    """UG: lifecycle-configuration-examples: the action goes on after the date."""
+    bed.put("a")
+    bed.rules(rule(date_ms=NOON // DAY_MS * DAY_MS + DAY_MS))
+    bed.pass_days(0.4)
+    assert bed.keys() == "a"
+    bed.pass_days(0.2)
+    assert bed.keys() == ""
+    bed.put("b")
+    bed.pass_days(0.01)
+    assert bed.keys() == ""
+
+
+@pytest.mark.parametrize("state", [Versioning.ENABLED, Versioning.SUSPENDED])
+def test_versioned_objects_get_a_marker_that_goes_too(bed: Bed, state: Versioning) -> None:
+    """A marker takes the place of the current version; the only version of its key, it goes later."""
+    bed.version(Versioning.ENABLED)
+    bed.put("k")
+    bed.version(state)
+    bed.rules(rule(days=1), rule(name="old", noncurrent_days=1))
+    bed.pass_days(2)
+    assert bed.versions() == [("k", True, True), ("k", False, False)]
+    bed.pass_days(1)
+    assert len(bed.versions()) == 2, "noncurrent for a day only"
+    bed.pass_days(1)
+    assert bed.versions() == [("k", True, True)]
+    bed.pass_days(1)
+    assert bed.versions() == []
+
+
+def test_markers_alone(bed: Bed) -> None:
+    """ExpiredObjectDeleteMarker: only a marker without older versions."""
+    bed.version(Versioning.ENABLED)
+    bed.put("a")
+    bed.delete("a")
+    bed.delete("b")
+    bed.put("c")
+    bed.rules(rule(removes_markers=True))
+    bed.pass_days(1)
+    assert [key for key, _, _ in bed.versions()] == ["a", "a", "c"]
+
+
+def test_newer_noncurrent_versions_are_kept(bed: Bed) -> None:
+    """NewerNoncurrentVersions: so many stay, whatever their age; an age counts from the next newer version."""
+    bed.version(Versioning.ENABLED)
+    numbers = []
+    for _ in range(6):
+        version = bed.put("k").version
+        assert version is not None
+        numbers.append(version)
+        bed.now_ms += DAY_MS
+    bed.rules(rule(noncurrent_days=3, newer_noncurrent=2))
+    # Written on days 0 to 5: noncurrent since 1, 2, 3, 4, 5.
+    seen = tuple(DueVersion("k", 0, number) for number in reversed(numbers))
+    bed.do(Expire(bucket="bucket", now_ms=bed.now_ms, versions=seen))
+    assert len(bed.versions()) == 4, "days 1 and 2 and three more, at the midnight after"
+    bed.pass_days(9)
+    assert len(bed.versions()) == 3
+
+
+def test_a_null_version_that_is_noncurrent(bed: Bed) -> None:
+    """Suspended: the marker of an expired object replaces the null version, and is not taken for it."""
+    bed.put("k")
+    bed.version(Versioning.ENABLED)
+    bed.put("k")
+    bed.version(Versioning.SUSPENDED)
+    bed.rules(rule(days=1), rule(name="old", noncurrent_days=1))
+    due = (DueVersion("k", 0), DueVersion("k", 1, NULL_VERSION))
+    bed.do(Expire(bucket="bucket", now_ms=bed.now_ms + 3 * DAY_MS, versions=due))
+    assert bed.versions() == [("k", True, True), ("k", False, False)]
+
+
+def test_uploads_are_aborted(bed: Bed) -> None:
+    """AbortIncompleteMultipartUpload: days after initiation, by prefix."""
+    bed.rules(rule(prefix="a", abort_days=2))
+    one, two, other = [bed.create_upload(key) for key in ("a", "a", "b")]
+    assert one.expiry == Expiry(midnight_after(NOON + 2 * DAY_MS), "rule")
+    assert other.expiry is None
+    due = (DueUpload(two.upload, 0), DueUpload(two.upload, 0), DueUpload(other.upload, 0))
+    assert bed.do(Expire(bucket="bucket", now_ms=NOON, uploads=due)) == Done(existed=False)
+    for days, left in ((2.4, 3), (0.2, 1), (9, 1)):
+        bed.pass_days(days)
+        with bed.store.view() as view:
+            bucket = view.bucket("bucket")
+            assert bucket is not None
+            assert len(view.list_uploads(bucket.bucket_id, limit=9).uploads) == left
+            assert bucket.upload_count == left
+
+
+def test_pages_that_end_within_a_key(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The walk finds the same on small pages; a key of many versions costs no more with each of them."""
+    monkeypatch.setattr("sos.workers.lifecycle._ROWS_MAX", 2)
+    bed.version(Versioning.ENABLED)
+    for key in "abc":
+        for _ in range(5):
+            bed.put(key)
+            bed.now_ms += 1000
+    bed.rules(rule(noncurrent_days=1, newer_noncurrent=1), rule(name="b", prefix="b", days=1))
+    bed.pass_days(2)
+    found = bed.versions()
+    assert [key for key, _, _ in found] == ["a", "a", "b", "b", "b", "c", "c"]
+    assert [key for key, _, marker in found if marker] == ["b"]
+
+
+def test_prefixes_walk_every_key_once() -> None:
+    rules: tuple[LifecycleRule, ...] = (
+        rule(prefix="a/b"),
+        rule(prefix="a/"),
+        rule(prefix="a0"),
+        rule(prefix="", is_enabled=False),
+        rule(prefix="c"),
+    )
+    assert _prefixes(rules) == ["a/", "a0", "c"]
+    assert _prefixes((*rules, rule())) == [""]
+
+
+def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:
+    """Once for each of twenty rules, every page held a gateway for 0.7 s."""
+    bed = Bed(tmp_path / "catalog")
+    for number in range(50):
+        bed.put(f"k{number}")
+    calls = []
+    for count in (1, 20):
+        bed.rules(*(rule(days=1, tags=(("t", str(at)),)) for at in range(count)))
+        calls.append(with_calls(lambda: bed.pass_days(3))[1])
+    bed.store.close()
+
+    assert calls[1] < 5 * calls[0]

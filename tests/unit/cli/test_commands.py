@@ -1,0 +1,544 @@
+"""The command line as a contract: one line per error, exit code not 0, nothing written."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from sos.admin.proof import CHALLENGE_PATH, Proof
+from sos.base.errors import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, StartRefused
+from sos.cli.options import CommandFailed
+from sos.cli.presign import presign
+from sos.cli.progress import READY, LiveLine, Progress, node_state
+from sos.cli.scrub import _follow, _problems
+from sos.cli.status import render, show
+from sos.cluster.health.status import waiting_status
+from sos.config.loader import Address
+from sos.raft.log.load import damaged
+from sos.raft.transport.handshake import Refusal, RefusalCode
+from tests.support.cluster.fork_server import FORK_SERVERS
+from tests.support.cluster.nodes import free_ports
+
+
+def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
+    clean = {k: v for k, v in os.environ.items() if not k.startswith("SOS_")}
+    return FORK_SERVERS.of("n1").run(*arguments, timeout_s=30, variables={**clean, **environment})
+
+
+def _assert_one_line(done: subprocess.CompletedProcess[str], *expected: str) -> None:
+    assert done.returncode != 0
+    assert done.stdout == ""
+    lines = done.stderr.splitlines()
+    assert len(lines) == 1, done.stderr
+    assert lines[0].startswith("sos: ")
+    assert "Traceback" not in done.stderr
+    for text in expected:
+        assert text in lines[0]
+
+
+# Ctrl-C at the moment when the real module of a name is about to be imported.
+_INTERRUPTED_IMPORT = """
+import signal, sys
+wanted, sys.argv[1:] = sys.argv[1], ["--version"]
+class Finder:
+    def find_spec(self, name, path=None, target=None):
+        if name == wanted:
+            signal.raise_signal(signal.SIGINT)
+sys.meta_path.insert(0, Finder())
+from sos.cli.main import main
+main()
+"""
+
+
+@pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.loader"])
+def test_ctrl_c_while_modules_load_is_no_traceback(module: str) -> None:
+    """A person who stops a command at once sees nothing of its inside; exit code 130 as later on."""
+    done = subprocess.run(
+        [sys.executable, "-c", _INTERRUPTED_IMPORT, module],
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
+
+    assert (done.returncode, done.stdout, done.stderr) == (130, "", "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["serve", "--bogus"], "No such option"),
+        (["serve", "--data"], "requires an argument"),
+        (["nonsense"], "No such command"),
+        (["member", "add", "n4=127.0.0.1:1"], "root secret key is needed"),
+        (["member", "add", "n4"], "is not NAME=HOST:PORT"),
+        (["member", "move", "n4"], "Missing argument 'HOST:PORT'"),
+        (["member", "list", "--admin", "127.0.0.1:1"], "no answer from the admin listener"),
+        (["scrub", "--admin", "127.0.0.1:1"], "no answer from the admin listener"),
+        (["scrub", "--now", "--data", "/nonexistent"], "cannot be read"),
+        (["verify", "/nonexistent"], "no such directory"),
+        (["verify", "/usr"], "no data directory of a node"),
+        (["rejoin", "/nonexistent", "--yes"], "cannot be used"),
+        (["recover", "/nonexistent", "--only", "n1"], "cannot be used"),
+        (["recover", "/nonexistent"], "Missing option '--only'"),
+        (["serve", "--data", "x", "--name", "n4", "--join", "a"], "expected HOST:PORT"),
+        (["status", "--admin", "127.0.0.1:1"], "no answer from the admin listener"),
+        (["status", "--admin", "nonsense"], "expected HOST:PORT"),
+        (["status", "--admin", "a..b:1"], "expected HOST:PORT"),
+        (["key", "list", "--data", "/nonexistent"], "cannot be read"),
+        (["key", "create", "--bucket", "My_Bucket"], "no bucket can have this name"),
+        (["key", "list"], "root secret key is needed"),
+        (["demo", "--nodes", "0"], "not in the range"),
+    ],
+)
+def test_errors_are_one_line(arguments: list[str], expected: str) -> None:
+    """Unknown or missing flags, and what comes later: one line, exit code not 0."""
+    _assert_one_line(_sos(arguments), expected)
+
+
+def test_a_bad_node_configuration_writes_nothing(tmp_path: Path) -> None:
+    """A seed list that does not name the node: nothing written."""
+    data = tmp_path / "data"
+    seeds = "n2=127.0.0.1:10000,n3=127.0.0.1:10010"
+    done = _sos(
+        ["serve", "--data", str(data), "--name", "n1", "--seeds", seeds],
+        SOS_CLUSTER_KEY="0123456789abcdef",
+    )
+    _assert_one_line(done, "does not name this node")
+    assert not data.exists()
+
+
+def test_a_port_in_use_is_named(tmp_path: Path) -> None:
+    """A port in use, also by a listener with SO_REUSEPORT; nothing written."""
+    with socket.socket() as taken:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        taken.bind(("127.0.0.1", 0))
+        taken.listen()
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        data = tmp_path / "data"
+        done = _sos(["serve", "--data", str(data), "--name", "n1", "--s3", address])
+        _assert_one_line(done, address, "--s3")
+        assert not data.exists()
+
+
+def test_an_unusable_directory_is_named(tmp_path: Path) -> None:
+    """An unwritable directory (here: a file in its place; root may write everywhere)."""
+    blocker = tmp_path / "file"
+    blocker.write_text("")
+    s3, admin, listen = (f"127.0.0.1:{port}" for port in free_ports(3, in_a_row=2))
+    ports = ["--s3", s3, "--admin", admin, "--listen", listen]
+    done = _sos(["serve", "--data", str(blocker / "x"), "--name", "n1", *ports])
+    _assert_one_line(done, "cannot be made")
+
+
+def test_config_check_shows_no_secret() -> None:
+    """Design 4: the effective configuration, without secrets."""
+    done = _sos(
+        ["config", "check", "--data", "/tmp/x", "--name", "n1"],
+        SOS_ROOT_ACCESS_KEY="admin",
+        SOS_ROOT_SECRET_KEY="verysecretvalue",
+    )
+    assert done.returncode == 0
+    assert "verysecretvalue" not in done.stdout
+    assert 'name = "n1"' in done.stdout
+
+
+def test_presigned_urls_are_signed_as_amazon_does() -> None:
+    """The curl lines of `demo`: same signature as botocore's."""
+    from botocore.auth import S3SigV4QueryAuth
+    from botocore.awsrequest import AWSRequest
+    from botocore.credentials import Credentials
+
+    def parts(url: str) -> dict[str, str]:
+        return dict(pair.split("=", 1) for pair in url.partition("?")[2].split("&"))
+
+    for _ in range(3):  # both must fall into one second
+        address = Address(host="127.0.0.1", port=9000)
+        url = presign(
+            "GET",
+            address,
+            "/demo/hello.txt",
+            access_key="AK",
+            secret_key="SK",
+            region="us-east-1",
+            expires_s=60,
+        )
+        ours = parts(url)
+        request = AWSRequest(method="GET", url="http://127.0.0.1:9000/demo/hello.txt")
+        signer = S3SigV4QueryAuth(Credentials("AK", "SK"), "s3", "us-east-1", expires=60)
+        signer.add_auth(request)
+        theirs = parts(request.url)
+        if ours["X-Amz-Date"] == theirs["X-Amz-Date"]:
+            break
+    assert ours == theirs
+
+
+@pytest.mark.parametrize("arguments", [[], ["key"], ["config"]])
+def test_a_command_without_its_subcommand_shows_its_help(arguments: list[str]) -> None:
+    """The help as `--help` prints it, line by line; exit code not 0, for nothing was done."""
+    done = _sos(arguments)
+    asked = _sos([*arguments, "--help"])
+    assert done.returncode == 2
+    assert done.stdout == ""
+    assert done.stderr == asked.stdout
+    assert asked.returncode == 0
+    assert len(done.stderr.splitlines()) > 5
+
+
+def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> None:
+    """Each message names the command or the start that heals; nothing is done to what is no directory of a node."""
+    _assert_one_line(_sos(["rejoin", str(tmp_path), "--yes"]), "no data directory of a node")
+    _assert_one_line(_sos(["recover", str(tmp_path), "--only", "n1"]), "no data directory of a")
+    _assert_one_line(_sos(["rejoin", str(tmp_path)]), "no data directory of a node")
+    node = tmp_path / "node"
+    node.mkdir()
+    (node / "lock").touch()
+    asked = _sos(["rejoin", str(node)])
+    assert (asked.returncode, asked.stderr.count("\n")) == (2, 1)
+    assert "nobody answers here, so nothing was changed: --yes" in asked.stderr
+    assert [path.name for path in tmp_path.rglob("*")] == ["node", "lock"]
+    (tmp_path / "root-keys").write_bytes(b"\xff=\n")
+    _assert_one_line(_sos(["key", "list", "--data", str(tmp_path)]), "names no SOS_ROOT_SECRET_KEY")
+    assert LOST_DIRECTORY_ADVICE in REJOIN_ADVICE
+    assert REJOIN_ADVICE in str(damaged("/data/journal", "why"))
+    for code in (RefusalCode.NEW_EPOCH, RefusalCode.OLD_EPOCH):
+        assert "sos rejoin" in Refusal(code=code).text
+
+
+def test_nothing_is_to_be_deleted_before_a_node_that_heals_is_back() -> None:
+    """Between the two entries that admit it again it is no member, and its copies count for nothing."""
+    row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
+    (problem,) = _problems([row], "r")
+    assert "went down while it healed" in problem.partition("delete them")[0]
+
+
+def test_status_of_an_unformed_node_says_once_that_it_waits(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """`sos status` before formation: the node's own words, one line per obstacle, not wrapped."""
+    line = "waiting for n2 at 127.0.0.1:10010: " + "no answer yet " * 20
+    show(waiting_status(node="n1@0", waiting=(line.strip(),), is_damaged=False))
+    assert capsys.readouterr().out.splitlines() == [
+        "n1@0: the cluster is not formed yet",
+        f"  {line.strip()}",
+    ]
+
+
+def test_status_of_a_damaged_node_does_not_speak_of_formation(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Its cluster is formed; it is this node that takes no part."""
+    show(waiting_status(node="n1@0", waiting=("its data directory is damaged",), is_damaged=True))
+    assert capsys.readouterr().out.splitlines() == [
+        "n1@0: this node takes no part",
+        "  its data directory is damaged",
+    ]
+
+
+def test_status_tells_of_a_resync_that_runs(capsys: pytest.CaptureFixture[str]) -> None:
+    """progress, rate and ETA of a member that gets blobs stand in `sos status`."""
+    now = {"blobs_done": 3, "blobs_total": 8, "bytes_done": 3 << 20, "bytes_total": 8 << 20}
+    row = {
+        "name": "n3",
+        "address": "a:1",
+        "s3": "a:2",
+        "reachable": True,
+        "voter": True,
+        "applied_index": 7,
+        "in_sync": False,
+        "blobs_owed": 5,
+        "eta_s": 2.0,
+        "resync": {**now, "bytes_s": 5 << 19},
+    }
+    body = {"cluster_id": "c", "node": "n1@1", "leader": "n1@1", "term": 1, "ready": True}
+    show({**body, "commit_index": 7, "applied_index": 7, "members": [row]})
+    told = "n3 gets blobs: 3 of 8, 3.0 of 8.0 MiB, 2.5 MiB/s, about 2 s left"
+    assert told in capsys.readouterr().out.splitlines()
+
+
+def test_a_small_terminal_shows_first_what_is_worst() -> None:
+    """`sos status --watch` on 80 columns and 24 lines: no address is folded, and what helps stands above the table."""
+    row = {
+        "reachable": False,
+        "voter": True,
+        "applied_index": 7,
+        "in_sync": False,
+        "blobs_owed": None,
+        "eta_s": None,
+    }
+    rows = [
+        {
+            **row,
+            "name": name,
+            "address": "[fd00::1]:3210",
+            "s3": "10.0.0.1:9000",
+            "version": version,
+        }
+        for name, version in (("n1", "1.0"), ("n2", "1.1"))
+    ]
+    body = {
+        "cluster_id": "c",
+        "node": "n1@1",
+        "leader": None,
+        "term": 1,
+        "ready": False,
+        "commit_index": 7,
+        "applied_index": 7,
+    }
+    console = Console(width=80, record=True, file=io.StringIO())
+
+    console.print(render({**body, "members": rows, "quorum_impossible": ["n2"]}, is_narrow=True))
+
+    lines = console.export_text().splitlines()
+    told = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
+    assert told < next(at for at, line in enumerate(lines) if "[fd00::1]:3210" in line)
+    assert "version 1.0: n1; version 1.1: n2" in lines
+
+
+def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> None:
+    """Without a leader, and of a member that nobody reaches, a person reads what is not known."""
+    row = {
+        "name": "n2",
+        "address": "a:1",
+        "s3": "a:2",
+        "reachable": False,
+        "voter": True,
+        "applied_index": None,
+        "in_sync": False,
+        "blobs_owed": None,
+        "eta_s": None,
+    }
+    body = {"cluster_id": "c", "node": "n1@1", "leader": None, "term": 1, "ready": False}
+    show({**body, "commit_index": 7, "applied_index": 7, "members": [row]})
+
+    output = capsys.readouterr().out
+    assert "leader none" in output
+    assert "None" not in output
+
+
+# --- progress ---------------------------------------------------------------------------------------
+class _Admin:
+    """An admin listener that answers /status with the next of ``answers``; the last one stays.
+
+    A POST takes the next one, too, and is proved with "secret".
+    """
+
+    def __init__(self, name: str, answers: list[dict[str, Any]], why: str | None = None) -> None:
+        self.name = name
+        self.busy_s = 0.0  # before each answer
+        self._why = why
+        outer = self
+        self.answers = answers
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self._send(b'{"challenge": "c"}' if self.path == CHALLENGE_PATH else outer.next())
+
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                nonce = self.headers["x-sos-nonce"]
+                proof = Proof.of(
+                    "secret", challenge="c", nonce=nonce, method="POST", path=self.path, body=body
+                )
+                self._send(proof.seal(outer.next()))
+
+            def _send(self, data: bytes) -> None:
+                threading.Event().wait(outer.busy_s)
+                with suppress(ConnectionError):  # who asked has not waited
+                    self.send_response(200)
+                    self.send_header("Content-Length", str(len(data)))
+                    self.end_headers()
+                    self.wfile.write(data)
+
+            def log_message(self, *_: object) -> None:
+                return
+
+        self.server = HTTPServer(("127.0.0.1", 0), Handler)
+        self.admin = Address(host="127.0.0.1", port=self.server.server_port)
+        self._thread = threading.Thread(target=self.server.serve_forever, args=(0.01,))
+        self._thread.start()
+
+    def next(self) -> bytes:
+        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
+        return json.dumps(answer).encode()
+
+    def ended(self) -> str | None:
+        return self._why
+
+    def close(self) -> None:
+        self.server.shutdown()
+        self._thread.join()
+        self.server.server_close()
+
+
+def _followed(answers: list[dict[str, Any]], *, busy_s: float = 0.0) -> list[dict[str, Any]]:
+    """The last rows of the scrub "r" at a node that gives these answers."""
+    admin = _Admin("n1", answers)
+    admin.busy_s = busy_s
+    try:
+        return _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+    finally:
+        admin.close()
+
+
+def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It knows no cluster at first, and then nothing of the others, which go on."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
+    assert _followed(
+        [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
+    ) == [done]
+
+
+@pytest.mark.parametrize("passed_on", ["r", "later"])
+def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
+    passed_on: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An asked node of an older release begins another scrub instead: all read again, and it ended with 1."""
+    monkeypatch.setattr("sos.cli.scrub._BEGIN_S", -1.0)
+    monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
+    anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
+    done = anew | {"request": passed_on}
+    rows = _followed([{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
+
+    assert len(rows) == 1
+    assert _problems(rows, "r") == []
+
+
+def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The scrub itself may keep it busy. It was called away, and the command ended with 1."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    monkeypatch.setattr("sos.cli.scrub._QUIET_S", 0.01)
+    monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 2.0)
+    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    assert _followed([{"nodes": [done]}], busy_s=0.1) == [done]
+
+
+def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when that node is removed meanwhile."""
+    monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 0.0)
+    admin = _Admin("n1", [])
+    admin.close()
+
+    with pytest.raises(CommandFailed, match=r"no answer .* go on: `sos scrub --admin"):
+        _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+
+
+def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That one stands in no list until it is admitted again: the command ended with 0, and without a word of it."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    begun = done | {"name": "n2", "is_done": False}
+    rows = _followed([{"nodes": [done, begun]}, {"nodes": [done]}])
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
+
+
+def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It heard the request while it held nothing, and the command ended with 0."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
+    rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
+
+
+def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An asked node that lost its disk begins with the list of the first members."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
+    first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
+    assert _followed([{"nodes": [row]} for row in (begun, first, done)]) == [done]
+
+
+def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It ended with 1 for that. Another incarnation of the name excuses nobody."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
+    begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
+    after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
+    rows = _followed([{"nodes": [done, *begun]}, after])
+
+    (problem,) = _problems(rows, "r")
+    assert problem.startswith("n2: not scrubbed")
+
+
+def _body(**changes: object) -> dict[str, Any]:
+    return {"ready": False, "cluster_id": "c", "leader": "n1@0", **changes}
+
+
+def test_a_live_line_leaves_the_cursor_visible(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing shows it again after SIGTERM, as from `timeout`, or Ctrl-Z."""
+    monkeypatch.setenv("TERM", "xterm")
+    screen = io.StringIO()
+    with LiveLine(Console(file=screen, force_terminal=True)):
+        shown = screen.getvalue()
+    assert shown.rfind("\x1b[?25h") >= shown.rfind("\x1b[?25l")
+
+
+def test_progress_names_who_is_waited_for_and_why() -> None:
+    """`sos demo` under load: a person sees which node is waited for, not silence; a dead one with its words."""
+    waits = _body(cluster_id=None, waiting=["waiting for n2 at a:1: no answer yet"])
+    cases = [
+        (_Admin("n1", [waits]), "waiting for n2 at a:1: no answer yet"),
+        (_Admin("n1", [_body(leader=None)]), "waiting for a leader"),
+        (_Admin("n1", [_body()]), "catching up (leader: n1)"),
+        (_Admin("n1", [_body()], "ended with 2: sos: no"), "ended with 2: sos: no"),
+        (_Admin("n1", [_body(ready=True)]), READY),
+    ]
+    for admin, expected in cases:
+        assert node_state(admin.admin, admin.ended) == expected
+        admin.close()
+    assert node_state(cases[0][0].admin, lambda: None) == "starting"
+
+
+def test_progress_ends_with_the_last_node_or_at_the_deadline() -> None:
+    """Plain lines where there is no terminal; the deadline's message says what was waited for."""
+    output = StringIO()
+    progress = Progress(Console(file=output, soft_wrap=True))
+    ready, late = _Admin("n1", [_body(ready=True)]), _Admin("n2", [_body(leader=None)])
+    try:
+        with pytest.raises(StartRefused, match=r"not ready within 1 s: n2 waiting for a leader"):
+            progress.wait_ready([ready, late], 1.0)
+        assert "n2 waiting for a leader" in output.getvalue()
+        assert "n1 " not in output.getvalue()
+        late.answers.append(_body(ready=True))
+        progress.wait_ready([ready, late], 20.0)
+    finally:
+        ready.close()
+        late.close()
+
+
+def test_an_unusable_certificate_starts_nothing(tmp_path: Path) -> None:
+    """HTTPS by certificate files: one line before any process or file of the node exists."""
+    data, certificate = tmp_path / "data", tmp_path / "cert.pem"
+    certificate.write_text("no certificate\n")
+    tls = ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(certificate)]
+    _assert_one_line(
+        _sos(["serve", "--data", str(data), "--name", "n1", *tls]), "cannot use the certificate"
+    )
+    assert not data.exists()

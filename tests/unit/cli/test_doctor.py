@@ -1,0 +1,317 @@
+"""What `sos doctor` concludes from the JSON of /status."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from sos.cli.doctor import Severity, diagnose
+from sos.cluster.recovery.quarantine import KEPT_WORDS
+from sos.raft.transport.handshake import Refusal, RefusalCode
+
+REMOVED = Refusal(code=RefusalCode.REMOVED).told_text
+
+
+def _row(name: str, **changes: object) -> dict[str, Any]:
+    return {
+        "name": name,
+        "address": f"10.0.0.{name[1:]}:7000",
+        "s3": "",
+        "reachable": True,
+        "voter": True,
+        "applied_index": 10,
+        "in_sync": True,
+        "blobs_owed": 0,
+        "bytes_owed": 0,
+        "eta_s": None,
+        "disk_low": False,
+        "free_bytes": 10**12,
+        "version": "0.1.0",
+        **changes,
+    }
+
+
+def _status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
+    return {
+        "cluster_id": "00",
+        "node": "n1@0000000000000000",
+        "leader": "n1@0000000000000000",
+        "ready": True,
+        "members": [*rows] or [_row("n1"), _row("n2"), _row("n3")],
+        "blobs_at_risk": 0,
+        "unreachable_blobs": 0,
+        "quorum_impossible": None,
+        "version": "0.1.0",
+        "disk": {"free_bytes": 10**12, "total_bytes": 2 * 10**12, "low": False},
+        "warnings": [],
+        **changes,
+    }
+
+
+def test_a_leaving_member_that_is_needed_for_blobs_is_to_be_taken_back() -> None:
+    leaving = _row("n3", leaving=True, in_sync=False, blobs_owed=None)
+    worst = diagnose(_status(_row("n1"), _row("n2", reachable=False), leaving))[0]
+    assert worst.severity is Severity.BROKEN
+    assert "`sos member add n3=10.0.0.3:7000`" in worst.do
+
+
+def test_members_that_come_and_go_are_told_as_that() -> None:
+    """A third one that is being admitted is not to be added, and one that leaves is never compared again."""
+    healing = _row("n3", voter=False, in_sync=False, blobs_owed=None)
+    assert "third" not in str(diagnose(_status(_row("n1"), _row("n2"), healing)))
+    leaving = _row("n4", leaving=True, in_sync=False, blobs_owed=None)
+    (finding,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3"), leaving))
+    assert "`sos member remove n4`" in finding.do
+
+
+def test_a_member_whose_disk_is_too_small_is_not_just_waited_for() -> None:
+    """A copy that meets the reserve is removed again, so that disk is never called low."""
+    small = _row("n3", in_sync=False, blobs_owed=2, bytes_owed=800 * 10**6, free_bytes=900 * 10**6)
+
+    (finding,) = diagnose(_status(_row("n1"), _row("n2"), small))
+
+    assert "800 MB to get and 900 MB free" in finding.do
+
+
+def test_a_full_node_that_hears_no_leader_blames_its_disk() -> None:
+    """Not the network, and not the others, of which it knows nothing."""
+    rows = [_row(name, in_sync=False, disk_full=name == "n1") for name in ("n1", "n2", "n3")]
+
+    no_leader, full = diagnose(_status(*rows, leader=None, ready=False))
+
+    assert no_leader.do.startswith("first make room on n1")
+    assert "n1 has no room left" in full.what
+
+
+def test_a_sound_cluster_has_no_finding() -> None:
+    """No false alarm: an operator who is woken for nothing stops looking."""
+    assert diagnose(_status()) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "severity", "what", "do"),
+    [
+        (_status(cluster_id=None, members=[], waiting=["waiting for n2"]), Severity.BROKEN, "waiting for n2", "start"),
+        (_status(leader=None), Severity.BROKEN, "no leader", "node ports"),
+        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "this node is cut off"),
+        (_status(ready=False), Severity.BROKEN, "does not serve", "log"),
+        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "sos recover"),
+        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "a damaged directory counts"),
+        (_status(_row("n1"), _row("n2"), _row("n3", reachable=False)), Severity.AT_RISK, "no further node may fail", "member replace"),
+        (_status(*(_row(f"n{i}") for i in range(1, 5)), _row("n5", reachable=False)), Severity.AT_RISK, "1 more may fail", "start it"),
+        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=7, eta_s=12.0), _row("n3")), Severity.AT_RISK, "7 replicas to get, about 12 s", "wait"),
+        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None), _row("n3")), Severity.AT_RISK, "not compared yet", "wait"),
+        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None, eta_s=9.0, resync={"blobs_done": 4, "blobs_total": 60}), _row("n3")), Severity.AT_RISK, "4 of about 60 replicas, about 9 s", "wait"),
+        (_status(_row("n1"), _row("n2", disk_low=True), _row("n3")), Severity.BROKEN, "n2 is below its disk reserve", "enlarge"),
+        (_status(_row("n1"), _row("n2", disk_low=True, disk_full=True), _row("n3")), Severity.BROKEN, "n2 has no room left", "by hand"),
+        (_status(_row("n1"), _row("n2", disk_old=True), _row("n3")), Severity.AT_RISK, "n2 runs on an older state", "stop none"),
+        (_status(_row("n1"), _row("n2", sync_ms=212.4), _row("n3")), Severity.AT_RISK, "n2 has a slow disk: 212 ms", "replace"),
+        (_status(disk={"free_bytes": 10**10, "total_bytes": 10**12, "low": False}), Severity.NOTE, "10.0 GB free", "plan"),
+        (_status(_row("n1"), _row("n2")), Severity.AT_RISK, "two members", "add a third"),
+        (_status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]), Severity.AT_RISK, "n1 is no member yet", "member add n1="),
+        (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
+        (_status(leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]), Severity.BROKEN, "was removed", "command"),
+        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct what the line names"),
+        (_status(_row("n1"), _row("n2", version="0.2.0"), _row("n3")), Severity.NOTE, "n2 0.2.0", "rolling upgrade"),
+        (_status(version="99.0.0"), Severity.NOTE, "99.0.0", "version of the command"),
+    ],
+)  # fmt: skip
+def test_each_trouble_is_named_with_what_to_do(
+    status: dict[str, Any], severity: Severity, what: str, do: str
+) -> None:
+    """Says what is wrong and what to do about it."""
+    (finding,) = diagnose(status)
+    assert finding.severity is severity
+    assert what in finding.what
+    assert do in finding.do
+
+
+@pytest.mark.parametrize(
+    "why",
+    [
+        "not reachable: Connection refused",
+        "it does not answer the handshake within 2 s",
+        "silent for 2 s",
+    ],
+)
+def test_one_trouble_is_told_once(why: str) -> None:
+    """The reason why a link is down belongs to the finding about that member."""
+    away = _status(
+        _row("n1"), _row("n2"), _row("n3", reachable=False),
+        warnings=[f"n3 at 10.0.0.3:7000: {why}"],
+    )  # fmt: skip
+
+    assert [finding.what for finding in diagnose(away)] == [
+        "n3 at 10.0.0.3:7000 is not reachable (no further node may fail)"
+    ]
+
+
+def test_no_advice_to_empty_a_directory_without_a_majority() -> None:
+    """An empty node is healed by a majority, and there is none."""
+    away = {"leader": None, "ready": False, "quorum_impossible": ["n2", "n3"]}
+    gone = [_row(name, reachable=False) for name in ("n2", "n3")]
+    found = diagnose(_status(_row("n1"), *gone, **away))
+    assert not any("heals by itself" in one.do or "replace" in one.do for one in found)
+
+
+@pytest.mark.parametrize("unreachable", [24, None])
+def test_no_advice_to_empty_a_directory_that_may_have_the_only_copies(
+    unreachable: int | None,
+) -> None:
+    """protocols.md 3.6: what only that node has would be gone; not counted yet is no zero."""
+    away = _status(
+        _row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=unreachable
+    )
+    do = next(one.do for one in diagnose(away) if "n3" in one.what)
+    assert "heals by itself" not in do
+    assert "`sos rejoin DIR` there keeps them" in do
+
+
+def test_a_directory_that_can_be_read_is_never_to_be_emptied() -> None:
+    """Copies count until somebody reads them: those of the others may have rotted."""
+    (found,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3", reachable=False)))
+    assert "`sos rejoin DIR` there keeps" in found.do
+    assert "only if its disk is lost: an empty directory heals by itself" in found.do
+
+
+def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
+    """Protocols.md 3.7: with an empty and a damaged member, the way on is `sos recover` with what is left."""
+    gone = [_row(name, reachable=False) for name in ("n2", "n3")]
+    status = _status(
+        _row("n1"),
+        *gone,
+        leader=None,
+        ready=False,
+        quorum_impossible=["n2", "n3"],
+        without_data={"n2": "damaged", "n3": "empty"},
+        warnings=["n3 runs, but its directory is empty, and no majority leads"],
+    )
+    first, *rows = diagnose(status)
+    assert [one.what.partition(" (")[0] for one in rows] == [
+        "n2 at 10.0.0.2:7000 runs without its data",
+        "n3 at 10.0.0.3:7000 runs without its data",
+    ]
+    assert "n2 (its directory is damaged), n3 (its directory is empty)" in first.do
+    assert "stop all, then `sos recover DIR --only n1,n2` on n2, and what it prints" in first.do
+    assert not any("start it again" in one.do for one in (first, *rows))
+    del status["without_data"]["n2"]
+    (do, *_) = (one.do for one in diagnose(status))
+    assert "start n2 with their data directories; look for what n3 had: is the disk mounted" in do
+    assert "only if that cannot be: stop all" in do
+
+
+def test_nobody_is_told_to_wait_for_the_healing_of_a_member_that_leaves() -> None:
+    """It is not admitted again (protocols.md 3.6)."""
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False, leaving=True)
+    (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
+    assert "`sos member remove n3`" in found.do
+
+
+def test_an_empty_namesake_elsewhere_is_not_taken_for_the_member() -> None:
+    """The member was said to run without its data, and to be healed: it was down, and only had to be started."""
+    namesake = _row("n3", voter=False, address="10.0.9.3:7000")
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False), namesake
+    (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
+    assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
+    assert "start it again with its data directory" in found.do
+
+
+def test_a_member_that_is_away_is_not_missed_at_an_address_of_long_ago() -> None:
+    """That of the seed list is dialed, too; it may be that of an earlier node of this name."""
+    rows = _row("n1"), _row("n2"), _row("n3", reachable=False)
+    old = "n3 at 10.0.9.3:7000: not reachable: Connection refused"
+    (found,) = diagnose(_status(*rows, warnings=[old]))
+    assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
+
+
+def test_what_was_put_aside_puts_nothing_at_risk() -> None:
+    """A healed node keeps it for a person: no reason for a script to ring anybody."""
+    (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
+    assert (aside.severity, "delete it" in aside.do) == (Severity.NOTE, True)
+
+
+def test_a_damaged_node_says_what_it_waits_for() -> None:
+    """It needs the others, not another seed list."""
+    waiting = ["its data directory is damaged (rot)", "n2 at 10.0.0.2:7000: not reachable"]
+    (found,) = diagnose(
+        _status(cluster_id=None, leader=None, members=[], waiting=waiting, is_damaged=True)
+    )
+    assert found.what == f"n1: {'; '.join(waiting)}"
+    assert "start the other members" in found.do
+    assert "seed list" not in found.do
+
+
+def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
+    """With every member there, nobody can be started: the warning about damaged blobs says what to do."""
+    away = _status(_row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=3)
+    assert diagnose(away)[0].what == "3 blobs have no reachable copy: their objects answer 503"
+    warning = "3 blobs are damaged on all members"
+    (found,) = diagnose(
+        _status(unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=3, warnings=[warning])
+    )
+    assert found.what == warning
+
+
+def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
+    """Or that they are not counted yet; never that nothing is wrong, nor exit code 0."""
+    rows = [_row(name, blobs_owed=3) for name in ("n1", "n2", "n3")]
+    (uncounted,) = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
+    (counted,) = diagnose(_status(*rows, unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=0))
+    assert (uncounted.severity, counted.severity) == (Severity.AT_RISK, Severity.AT_RISK)
+    assert counted.what.startswith("3 blobs have no good copy")
+
+
+def test_a_note_hides_nothing_that_is_not_known_yet() -> None:
+    """Throughout a rolling upgrade there is one."""
+    rows = [_row("n1", blobs_owed=3), _row("n2", blobs_owed=3, version="0.2.0")]
+    rows.append(_row("n3", blobs_owed=3, untried=["n1"]))
+    *unknown, note = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
+    assert [one.severity for one in unknown] == [Severity.AT_RISK] * 2
+    assert note.severity is Severity.NOTE
+
+
+def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
+    rows = [_row("n1"), _row("n2"), _row("n3", reachable=False)]
+    found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1, blobs_at_risk=1))
+    assert "1 blobs" not in str(found)
+
+
+def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:
+    """A person who followed the advice stopped all writes, or wiped the second copy of some blobs."""
+    full, away = _row("n1", disk_low=True, disk_full=True), _row("n2", reachable=False)
+
+    of_five = str(diagnose(_status(full, away, _row("n3"), _row("n4"), _row("n5"))))
+    of_three = str(diagnose(_status(full, away, _row("n3"))))
+
+    assert "no further node may fail" in of_five
+    assert "heals by itself" in of_five
+    assert "never with an empty one" in of_three
+
+
+def test_the_worst_comes_first() -> None:
+    """At night the first line counts."""
+    rows = [_row("n1"), _row("n2", version="0.2.0", in_sync=False), _row("n3", disk_low=True)]
+    found = [finding.severity for finding in diagnose(_status(*rows))]
+    assert found == [Severity.BROKEN, Severity.AT_RISK, Severity.NOTE]
+
+
+def test_unknown_counts_are_no_finding() -> None:
+    """``null`` is "not known yet", never a number."""
+    assert diagnose(_status(blobs_at_risk=None, unreachable_blobs=None)) == []
+
+
+def test_nobody_is_told_to_wait_for_copies_that_have_no_room() -> None:
+    """A resync to a disk below its reserve never ends by itself."""
+    behind = _row("n2", in_sync=False, blobs_owed=7, disk_low=True)
+
+    told = [one.do for one in diagnose(_status(_row("n1"), behind, _row("n3"), blobs_at_risk=7))]
+
+    assert not [do for do in told if do.startswith("wait")]
+    assert "make room on n2, then wait for the resync; stop no node meanwhile" in told
+
+
+def test_a_newcomer_without_room_breaks_nothing_and_no_object_is_to_be_deleted() -> None:
+    (finding,) = diagnose(_status(_row("n1"), _row("n2", voter=False, disk_low=True)))
+    assert finding.severity is Severity.AT_RISK
+    assert "delete objects" not in finding.do

@@ -1,0 +1,219 @@
+"""`sos member` as a person sees it: progress, the end, an interruption, a node that does not answer."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner, Result
+
+from sos.admin.client import AdminAnswer, AdminUnreachable, WaitsForRoom
+from sos.cli import member as module
+from sos.cli.member import member
+from sos.cli.status import show
+from sos.cluster.health.status import waiting_status
+
+Step = AdminAnswer | BaseException
+
+
+def _answer(state: str, status: int = 200, **more: Any) -> AdminAnswer:
+    return AdminAnswer(status=status, body={"state": state, "reason": "", **more})
+
+
+@pytest.fixture
+def run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
+    """Runs `sos member` against a node that answers one step after the other; time passes only by sleeping."""
+    clock = [0.0]
+    monkeypatch.setattr(time, "monotonic", lambda: clock[0])
+
+    def sleep(seconds: float) -> None:
+        clock[0] += seconds
+
+    monkeypatch.setattr(time, "sleep", sleep)
+    monkeypatch.setenv("SOS_ROOT_SECRET_KEY", "secret-of-the-root")
+
+    def run(steps: Iterator[Step] | list[Step], *arguments: str) -> Result:
+        given = iter(steps)
+
+        def ask(*_: object, **__: object) -> AdminAnswer:
+            step = next(given)
+            if isinstance(step, BaseException):
+                raise step
+            return step
+
+        monkeypatch.setattr(module, "ask", ask)
+        return CliRunner().invoke(member, arguments)
+
+    return run
+
+
+def test_it_asks_until_it_is_done(run: Callable[..., Result]) -> None:
+    """Progress and time to go, also without a terminal; then one line."""
+    copying = _answer("working", step="n4 gets the blobs", progress={"blobs owed": 7}, eta_s=3.0)
+    done = run(
+        [copying, copying, copying, _answer("done", reason="n4 is a member")],
+        *("add", "n4=10.0.0.4:7000"),
+    )
+    assert (done.exit_code, done.stdout) == (0, "done: n4 is a member\n")
+    assert "n4 gets the blobs (blobs owed 7), 3 s to go" in done.stderr
+
+
+def test_what_was_done_before_is_already(run: Callable[..., Result]) -> None:
+    """Repeating a change that is done succeeds and says so."""
+    done = run([_answer("already", reason="n4 is a member")], "add", "n4=10.0.0.4:7000")
+    assert (done.exit_code, done.stdout) == (0, "already: n4 is a member\n")
+
+
+@pytest.mark.parametrize(
+    ("answer", "code"),
+    [
+        (_answer("refused", reason="n9 is unknown"), 1),
+        (AdminAnswer(status=400, body={"error": "n9 is unknown"}), 2),
+        (AdminAnswer(status=403, body={"error": "n9 is unknown"}), 1),
+    ],
+)
+def test_a_refusal_is_one_line(run: Callable[..., Result], answer: AdminAnswer, code: int) -> None:
+    """One line that says what to do, an exit code that is not 0."""
+    done = run([answer], "remove", "n9")
+    assert (done.exit_code, done.stdout) == (code, "")
+    assert "n9 is unknown" in done.stderr
+
+
+def test_a_node_that_is_away_for_a_while_is_asked_again(run: Callable[..., Result]) -> None:
+    """The asked node may restart, lose its leader, or be the one that is removed."""
+    away: list[Step] = [AdminUnreachable("away")] * 20
+    silent = AdminAnswer(status=503, body={"error": "no leader"})
+    done = run(
+        [_answer("working", step="x"), *away, silent, _answer("done", reason="gone")],
+        "remove",
+        "n3",
+    )
+    assert (done.exit_code, done.stdout) == (0, "done: gone\n")
+    lost = run([_answer("working", step="x"), *away * 3], "remove", "n3")
+    assert lost.exit_code == 1
+    assert "ask another node with --admin" in lost.stderr
+    never = run(away, "remove", "n3")
+    assert never.exit_code == 1
+
+
+def test_it_says_why_the_node_cannot_be_asked(run: Callable[..., Result]) -> None:
+    """One that waits for room had said so, and was called silent."""
+    ended = run([WaitsForRoom("n1 has stopped and waits for room")], "remove", "n3")
+    assert (ended.exit_code, ended.stdout) == (1, "")
+    assert "n1 has stopped and waits for room; ask another node" in ended.stderr
+
+
+def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) -> None:
+    """A script must not hang: an election is waited for, nodes that are down are not."""
+    silent = _answer("unknown", reason="no majority answers")
+    done = run([*[silent] * 60, _answer("done", reason="gone")], "remove", "n3")
+    assert done.exit_code == 0
+    lost = run([silent] * 200, "remove", "n3")
+    assert (lost.exit_code, lost.stdout) == (1, "")
+    assert "no majority answers; given up after 60 s" in lost.stderr
+
+
+@pytest.mark.parametrize(("flags", "code"), [((), 1), (("--wait", "60"), 0)])
+def test_it_does_not_wait_long_for_what_only_a_person_mends(
+    run: Callable[..., Result], flags: tuple[str, ...], code: int
+) -> None:
+    """Bad input: an address at which nobody answers ends the command with the reason, unless more time was given."""
+    absent = _answer("working", step="n4: connection refused", needs_person=True)
+    steps: list[Step] = [*[absent] * 60, _answer("done", reason="n4 is a member")]
+
+    done = run(steps, "add", "n4=10.0.0.4:7000", *flags)
+
+    assert done.exit_code == code
+    assert ("n4: connection refused; given up after 15 s" in done.stderr) is bool(code)
+
+
+@pytest.mark.parametrize(("wait_s", "code"), [("5", 1), ("100", 0)])
+def test_wait_also_says_how_long_the_asked_node_may_be_without_a_cluster(
+    run: Callable[..., Result], wait_s: str, code: int
+) -> None:
+    """Bad input: the newcomer was asked instead of a member. It was 60 s, whatever was said."""
+    lone = AdminAnswer(status=503, body={"error": "no cluster", "needs_person": True})
+    steps: list[Step] = [*[lone] * 160, _answer("done", reason="n4 is a member")]
+
+    done = run(steps, "add", "n4=10.0.0.4:7000", "--wait", wait_s)
+
+    assert done.exit_code == code
+    assert ("no cluster; given up after 5 s" in done.stderr) is bool(code)
+
+
+def test_a_node_that_restarts_now_and_then_is_waited_for(run: Callable[..., Result]) -> None:
+    """A long copy outlasts many short absences."""
+    absent = _answer("working", step="waiting for n4", needs_person=True)
+    steps: list[Step] = [*[absent] * 20, _answer("working", step="n4 gets the blobs")]
+
+    done = run([*steps * 5, _answer("done")], "replace", "n3", "n4=10.0.0.4:7000")
+
+    assert done.exit_code == 0
+
+
+def test_a_node_without_a_cluster_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty table and exit code 0 would pass for a cluster without members."""
+    status = waiting_status(node="n4@1", waiting=("waiting for n1",), is_damaged=False)
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    done = CliRunner().invoke(member, ["list"])
+
+    assert (done.exit_code, done.stdout) == (1, "")
+    assert "waiting for n1" in done.stderr
+
+
+def test_a_node_that_waits_to_be_admitted_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It knows its cluster, and no leader tells it the members."""
+    status = waiting_status(node="n4@1", waiting=(), is_damaged=False) | {"cluster_id": "00"}
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    done = CliRunner().invoke(member, ["list"])
+
+    assert (done.exit_code, done.stdout) == (1, "")
+    assert "is no member yet" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("address", "s3", "shown"),
+    [
+        ("one:7000", "0.0.0.0:9000", "one:9000"),
+        ("[fd00::1]:7000", "[::]:9000", "[fd00::1]:9000"),
+        ("one:7000", "127.0.0.1:9000", "127.0.0.1:9000"),
+    ],
+)
+def test_an_s3_address_is_shown_as_clients_dial_it(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    address: str,
+    s3: str,
+    shown: str,
+) -> None:
+    """In both tables."""
+    row = {"name": "n1", "address": address, "s3": s3} | dict.fromkeys(
+        ("reachable", "voter", "in_sync"), True
+    )
+    unknown = dict.fromkeys(("blobs_owed", "eta_s", "applied_index"))
+    status = waiting_status(node="n1@1", waiting=(), is_damaged=False)
+    status |= {"cluster_id": "00", "members": [row | unknown]}
+    monkeypatch.setattr(module, "fetch", lambda _: status)
+
+    show(status)
+
+    assert shown in capsys.readouterr().out
+    assert shown in CliRunner().invoke(member, ["list"]).stdout
+
+
+def test_ctrl_c_says_that_repeating_goes_on(run: Callable[..., Result]) -> None:
+    """Safe to interrupt."""
+    done = run([_answer("working", step="x"), KeyboardInterrupt()], "remove", "n3")
+    assert done.exit_code == 130
+    assert "the same command goes on" in done.stderr
+
+
+def test_names_and_addresses_are_one_word() -> None:
+    """Bad input: a usage error before anybody is asked."""
+    with pytest.raises(click.UsageError, match="is not NAME=HOST:PORT"):
+        member.main(["add", "n4"], standalone_mode=False)

@@ -1,0 +1,51 @@
+"""A command line that names nobody else: begin a cluster, or wait for the one that grew from this node."""
+
+from __future__ import annotations
+
+import pytest
+
+from sos.cluster.bootstrap import single_node
+from sos.config.loader import load
+from sos.raft.members import Member, MemberList
+
+KEY = {"SOS_CLUSTER_KEY": "k" * 32}
+OWN = {"listen": "10.0.0.1:7000"}
+
+
+@pytest.mark.parametrize(
+    ("flags", "environment", "listens_s"),
+    [
+        ({}, {}, 0.0),  # it never let anybody in
+        (OWN, KEY, 3.0),
+        ({"seeds": "n1=10.0.0.1:7000"}, KEY, 3.0),
+    ],
+)
+def test_who_may_have_had_company_listens_first(
+    flags: dict[str, str], environment: dict[str, str], listens_s: float
+) -> None:
+    config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=environment, cores=2)
+    assert single_node.listens_s(config) == listens_s
+
+
+@pytest.mark.parametrize(
+    ("flags", "names", "told"),
+    [
+        ({"seeds": "n1=10.0.0.1:7000"}, "n1 n2 n3", "--join 10.0.0.2:7000,10.0.0.3:7000 --listen"),
+        ({"seeds": "n1=10.0.0.1:7000"}, "n1", ""),
+        (OWN, "n1 n2", "--join 10.0.0.2:7000 --listen"),
+        ({}, "n1 n2", "--join 10.0.0.2:7000 --listen 10.0.0.1:7000"),  # not the default, loopback
+        ({"join": "10.0.0.2:7000", **OWN}, "n1 n2", ""),
+        ({"seeds": "n1=10.0.0.1:7000,n2=10.0.0.2:7000"}, "n1 n2", ""),
+    ],
+)
+def test_a_command_line_that_would_begin_anew_is_warned_of(
+    flags: dict[str, str], names: str, told: str
+) -> None:
+    config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=KEY, cores=2)
+    members = tuple(
+        Member(node=f"{name}@{'0' * 16}", address=f"10.0.0.{name[1:]}:7000", blob_address="")
+        for name in names.split()
+    )
+    warnings = single_node.warnings(config.node, MemberList(members=members))
+    assert bool(warnings) == bool(told)
+    assert told in "".join(warnings)

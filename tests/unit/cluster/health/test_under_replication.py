@@ -1,0 +1,181 @@
+"""What `sos status` says of blobs with too few copies: from counters where they tell, else counted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, cast
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from sos.base.clock import ManualClock
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.results import OwedBlob
+from sos.catalog.store.views import View
+from sos.cluster.health.under_replication import Beyond, Copies, Risk, Risks, lacking
+from sos.workers import replica_count
+from sos.workers.replica_count import count_copies
+
+NODES = [NodeId(f"n{n}@{n:016x}") for n in range(1, 6)]
+
+
+@pytest.mark.parametrize(
+    ("owed", "needed", "blobs", "expected"),
+    [
+        ((), 1, 0, 0),
+        ((0, 0, 7), 2, 9, 0),  # a member that is behind, two that are whole
+        ((0, 7), 2, 9, 7),  # ... and one of those away
+        ((0, None), 2, 9, None),  # a renewed one instead
+        ((7,), 2, 9, 9),
+        ((3, 4), 2, 9, None),  # perhaps the same blobs
+        ((0, 3, 4), 2, 9, None),
+    ],
+)
+def test_counters_tell_the_usual_cases(
+    owed: tuple[int | None, ...], needed: int, blobs: int, expected: int | None
+) -> None:
+    """protocols.md 4.7: a number is certain, or it is not told."""
+    assert lacking(owed, needed, blobs) == expected
+
+
+class Jobs:
+    """The leader's gateway; a test ends its jobs."""
+
+    def __init__(self) -> None:
+        self.asked: list[dict[str, Any]] = []
+        self.end: Callable[[bool, dict[str, Any]], None] = lambda *_: None
+
+    def start(
+        self, kind: str, arguments: dict[str, Any], ended: Callable[[bool, dict[str, Any]], None]
+    ) -> int:
+        assert kind == "count_copies"
+        self.asked.append(arguments)
+        self.end = ended
+        return len(self.asked)
+
+
+def test_a_count_of_another_day_is_not_shown() -> None:
+    """The same member is away again: `member remove` goes by what it alone has now."""
+    clock, jobs = ManualClock(), Jobs()
+    risks = Risks(clock=clock, start_job=jobs.start)
+    two, away = [Copies(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
+    risks.update(two, away=away, quorum=2, blobs=9)
+    jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {away[0]: 0}})
+    risks.update(
+        [Copies(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
+    )
+    clock.advance(86_400.0)
+
+    risks.update(two, away=away, quorum=2, blobs=9)
+
+    assert (risks.shown, risks.beyond) == (Risk(None, None), None)
+
+
+def test_what_counters_do_not_tell_is_counted_now_and_then() -> None:
+    """protocols.md 4.7: one job at a time, again after a while, and at once when members come or go."""
+    clock, jobs = ManualClock(), Jobs()
+    risks = Risks(clock=clock, start_job=jobs.start)
+    two = [Copies(node=node, blobs_owed=3) for node in NODES[:2]]
+    away = NODES[2:3]
+
+    risks.update(two, away=away, quorum=2, blobs=9)
+    risks.update(two, away=away, quorum=2, blobs=9)
+    assert (risks.shown, len(jobs.asked)) == (Risk(None, None), 1)
+
+    clock.advance(1.0)
+    assert risks.beyond is None
+    held = {away[0]: 1}
+    jobs.end(True, {"at_risk": 5, "unreachable": 1, "lost": 0, "held": held})
+    risks.update(two, away=away, quorum=2, blobs=9)
+    assert (risks.shown, len(jobs.asked)) == (Risk(5, 1), 1)
+    assert risks.beyond == Beyond(0, held)
+
+    clock.advance(10.0)
+    risks.update(two, away=away, quorum=2, blobs=9)
+    assert (risks.shown, len(jobs.asked)) == (Risk(5, 1), 2)
+    jobs.end(False, {"error": "gateway lost"})
+
+    three = [*two, Copies(node=NODES[2], blobs_owed=None)]
+    risks.update(three, away=(), quorum=2, blobs=9)
+    assert (risks.shown, len(jobs.asked)) == (Risk(None, None), 3)
+    jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {}})
+    risks.update(three, away=(), quorum=2, blobs=9)
+    assert risks.shown == Risk(2, None), "none found among copies that nobody compared"
+    assert risks.beyond is None
+
+    whole = [Copies(node=node, blobs_owed=0) for node in NODES[:2]]
+    risks.update(whole, away=away, quorum=2, blobs=9)
+    assert (risks.shown, len(jobs.asked)) == (Risk(0, 0), 3)
+    assert risks.beyond == Beyond(0, {away[0]: 0})
+
+
+class FakeView:
+    """Blobs and their holders, as a catalog has them once every member was compared."""
+
+    def __init__(self, holders: list[frozenset[NodeId]]) -> None:
+        self.rows = {
+            BlobId(number.to_bytes(16, "big")): BlobRecord(
+                blob=BlobId(number.to_bytes(16, "big")),
+                size_bytes=1,
+                crc64=bytes(8),
+                reference_count=1,
+                inline=False,
+                holders=tuple(sorted(nodes)),
+            )
+            for number, nodes in enumerate(holders)
+        }
+
+    def peek(self, query: Callable[[View], Any], /) -> Any:
+        return query(cast(View, self))
+
+    def blob_file(self, blob: BlobId) -> BlobRecord | None:
+        return self.rows.get(blob)
+
+    def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
+        return [row for blob, row in self.rows.items() if not after or blob > after][:limit]
+
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+        owed = [blob for blob, row in self.rows.items() if node not in row.holders]
+        return [OwedBlob(blob=blob, size_bytes=1) for blob in owed if not after or blob > after][
+            :limit
+        ]
+
+
+_HOLDERS = st.lists(st.frozensets(st.sampled_from(NODES)), max_size=600)
+
+
+@settings(max_examples=50, deadline=None)
+@given(holders=_HOLDERS, live=st.integers(1, 5), leaving=st.booleans())
+def test_both_ways_to_count_find_the_same(
+    holders: list[frozenset[NodeId]], live: int, leaving: bool
+) -> None:
+    """protocols.md 4.7: by owed lists where all were compared, else by all rows."""
+    nodes = NODES[:live]
+    staying = nodes[1:] if leaving else nodes
+    away = NODES[live:4]  # the fifth is no member any more
+    beyond = [held for held in holders if not held & set(nodes)]
+    expected = {
+        "at_risk": sum(len(held & set(staying)) < 3 for held in holders),
+        "unreachable": len(beyond),
+        "lost": sum(not held & set(away) for held in beyond),
+        "held": {node: sum(node in held for held in beyond) for node in away},
+    }
+    view = FakeView(holders)
+    for is_compared in (False, True):
+        with patch.object(replica_count, "_PAUSE_S", 0):
+            found = asyncio.run(
+                count_copies(
+                    view,
+                    nodes=nodes,
+                    staying=staying,
+                    away=away,
+                    quorum=3,
+                    is_compared=is_compared,
+                )
+            )
+        if is_compared and len(staying) < 3:
+            continue  # then every blob is at risk, and the core knows it without a job
+        assert found == expected

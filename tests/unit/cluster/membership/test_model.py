@@ -1,0 +1,166 @@
+"""Explicit-state search over the rules of wiped members and of member changes (protocols.md 3; ``tests/model``).
+
+Searched for: a leader without a committed entry, two commits that differ, two leaders of one term, a removal that
+leaves a blob without a write quorum of holders, and a state from which the cluster cannot come back although all
+nodes run and reach each other.
+
+    python -m tests.unit.cluster.membership.test_model [SECONDS]     further than in continuous integration; for each instance
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from dataclasses import replace
+from typing import Final
+
+import pytest
+
+from tests.support.models import changes, wipes
+from tests.support.models.changes import TOO_FEW, add, exchange, move, remove
+from tests.support.models.raft import BLOCKED, DIFFER, LACKS, TWO_LEADERS
+
+_LOST: Final = {LACKS, DIFFER, TWO_LEADERS}
+_BLOCKED: Final = {BLOCKED}
+
+# --- wipes ------------------------------------------------------------------------------------------
+SMALL: Final = wipes.Rules(writes=0)
+
+
+def test_one_wipe_loses_nothing_and_blocks_nothing() -> None:
+    """P12, P13 (protocols.md 3.3): removed by one entry and admitted by another, whatever happens in between."""
+    found = wipes.search(SMALL)
+    assert (found.wrong, found.path) == ("", ())
+    assert found.is_complete, "the search was cut off: it proves nothing"
+    assert found.states > 10_000
+
+
+@pytest.mark.parametrize(
+    ("rules", "wrong"),
+    [
+        (wipes.Rules(counted_by_name=True), _LOST),
+        (wipes.Rules(one_entry=True), _LOST),
+        (wipes.Rules(two_wipes_at_once=True, wipes=2, writes=0), _BLOCKED),
+        (wipes.Rules(places=(0, 1), writes=0), _BLOCKED),
+    ],
+    ids=["counted by name", "one entry", "second wipe too early", "one of two wiped"],
+)  # fmt: skip
+def test_without_a_rule_the_search_finds_what_it_prevents(
+    rules: wipes.Rules, wrong: set[str]
+) -> None:
+    """The search can fail. The last two are the cases that need a person (protocols.md 3.7)."""
+    found = wipes.search(rules, blocks=wrong is _BLOCKED)
+    assert found.wrong in wrong, found
+
+
+# --- changes ----------------------------------------------------------------------------------------
+REPLACE: Final = changes.Rules(wishes=(exchange(0, 3),))
+TWICE: Final = changes.Rules(wishes=(exchange(0, 3), exchange(1, 4)), nodes=5, lists=6, terms=1)
+WRITTEN: Final = changes.Rules(wishes=(remove(0),), nodes=3, holders=())
+AT_ODDS: Final = changes.Rules(wishes=(add(3), remove(0), add(0)), lists=2)
+ONE_AND_TWO: Final = changes.Rules(
+    wishes=(add(1), remove(0), remove(1)), places=(0,), nodes=2, holders=(0,), lists=4, terms=3
+)
+TWO_ADDED: Final = changes.Rules(wishes=(add(3), add(4)), nodes=5, lists=2)
+MOVED: Final = changes.Rules(wishes=(move(1),), nodes=3, wiped=(0, 1, 2))
+REMOVE_AND_WIPE: Final = changes.Rules(wishes=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
+REPLACE_AND_WIPE: Final = replace(REPLACE, wiped=(0, 1, 2, 3), lists=5, terms=1)
+ADD_AND_WIPE: Final = changes.Rules(wishes=(add(3),), wiped=(0, 1, 2, 3))
+# Majorities of two lists that each add one can miss each other only from an even number of members on.
+TWO_LEAD: Final = changes.Rules(
+    wishes=(add(4), add(5)),
+    places=(0, 1, 2, 3),
+    nodes=6,
+    lists=1,
+    terms=3,
+    begins=("n0 is elected in term 1 by (1, 2)", "n1 is elected in term 2 by (2, 3)"),
+)
+
+
+@pytest.mark.parametrize(
+    ("rules", "reached"),
+    [
+        (REPLACE, {(1, 2, 3)}),
+        (TWICE, {(2, 3, 4)}),
+        (WRITTEN, {(1, 2)}),
+        (AT_ODDS, {(0, 1, 2, 3), (1, 2)}),
+        (ONE_AND_TWO, {(0,), (1,)}),
+        (MOVED, {(0, 1), (0, 2), (1, 2), (0, 1, 2)}),
+        (REMOVE_AND_WIPE, {(0, 2), (1, 2)}),
+        (REPLACE_AND_WIPE, {(0, 1, 3), (1, 2, 3)}),
+    ],
+    ids=["replace", "replace twice", "a blob written meanwhile", "wishes at odds", "one and two members",
+         "a move and a wipe", "a removal and a wipe", "a replacement and a wipe"],
+)  # fmt: skip
+def test_a_change_of_members_loses_nothing_and_blocks_nothing(
+    rules: changes.Rules, reached: set[tuple[int, ...]]
+) -> None:
+    """protocols.md 3.1, 3.2, 3.4 to 3.6, whoever leads and whatever it was asked."""
+    found = changes.search(rules)
+    assert (found.wrong, found.path) == ("", ())
+    assert found.is_complete, "the search was cut off: it proves nothing"
+    assert reached <= found.lists, "the bounds end before the change does"
+
+
+@pytest.mark.parametrize(
+    ("rules", "wrong"),
+    [
+        (replace(TWO_LEAD, before_own_term=True, learners_at_once=True), _LOST),
+        (replace(TWO_ADDED, before_last_list=True), _LOST),
+        (replace(TWICE, blobs_not_awaited=True), {TOO_FEW}),
+        (replace(WRITTEN, leaving_counted=True), {TOO_FEW}),
+        (replace(REPLACE, never_hands_over=True), _BLOCKED),
+        (replace(ADD_AND_WIPE, learners_at_once=True), _BLOCKED),
+    ],
+    ids=["before the own term", "before the last list", "blobs not awaited", "leaving counted", "no hand-over", "learners at once"],
+)  # fmt: skip
+def test_without_a_rule_of_changes_the_search_finds_what_it_prevents(
+    rules: changes.Rules, wrong: set[str]
+) -> None:
+    found = changes.search(rules, blocks=wrong is _BLOCKED)
+    assert found.wrong in wrong, found
+
+
+def test_a_removal_does_not_wait_for_a_blob_that_only_an_absent_member_has() -> None:
+    """The product does less than protocols.md 3.6 says (``MemberDriver._whole``), where it has grown faster than it copied.
+
+    The blob was short of holders before and loses none, but it is not brought to a write quorum either.
+    """
+    grown = changes.Rules(wishes=(remove(3),), places=(0, 1, 2, 3), holders=(0,), terms=1)
+    found = changes.search(grown, blocks=False)
+    assert found.wrong == TOO_FEW
+    assert found.path[-1].endswith("the list n0 n1 n2, leaving nobody; the blob is on n0")
+
+
+def _search_further(seconds_max: float) -> None:
+    instances: dict[str, wipes.Rules | changes.Rules] = {
+        "one wipe and a write": wipes.Rules(entries=4),
+        "one wipe and two writes": wipes.Rules(writes=2),
+        "two wipes in turn": wipes.Rules(wipes=2, entries=6),
+        "three terms": wipes.Rules(terms=3),
+        "mutant: an unknown incarnation is refused": wipes.Rules(unknown_refused=True, terms=3, wipes=2, writes=0),
+        "replace in three terms": replace(REPLACE, terms=3),
+        "replace, and a blob written meanwhile": replace(REPLACE, holders=()),
+        "replace twice in two terms": replace(TWICE, terms=2),
+        "one is added, one is wiped": ADD_AND_WIPE,
+        "replace and a wipe in two terms": replace(REPLACE_AND_WIPE, terms=2),
+        "replace, a wipe, and a blob written meanwhile": replace(REPLACE_AND_WIPE, holders=()),
+        "two are added": TWO_ADDED,
+        "two leaders add one each": TWO_LEAD,
+        "more wishes at odds": replace(AT_ODDS, wishes=(*AT_ODDS.wishes, remove(1)), lists=4),
+    }  # fmt: skip
+    for name, rules in instances.items():
+        began = time.monotonic()
+        if isinstance(rules, wipes.Rules):
+            found = wipes.search(rules, seconds_max=seconds_max)
+        else:
+            found = changes.search(rules, seconds_max=seconds_max)
+        outcome = found.wrong or ("nothing" if found.is_complete else "nothing so far")
+        seconds = time.monotonic() - began
+        sys.stdout.write(f"{name}: {found.states} states in {seconds:.0f} s: {outcome}\n")
+        sys.stdout.writelines(f"    {step}\n" for step in found.path)
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    _search_further(float(sys.argv[1]) if len(sys.argv) > 1 else 600.0)

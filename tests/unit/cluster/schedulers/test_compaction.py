@@ -1,0 +1,53 @@
+"""When a catalog that is mostly free pages is written anew (docs/decisions/0097)."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.base.limits import KIB, MIB
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.schedulers.compaction import Compaction
+from sos.config.model import TestConfig as Settings
+from sos.host.disk_sizes import sizes_for
+from tests.support.samples.catalog import Log, create_bucket, delete, formation, inline_body, put
+
+
+@pytest.mark.parametrize(
+    ("free_mib", "deleted", "is_written_anew"),
+    [(0.9, 200, True), (1.3, 200, True), (1.3, 30, False), (2.5, 200, False)],
+)
+def test_free_pages_are_given_back_near_the_reserve(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    free_mib: float,
+    deleted: int,
+    is_written_anew: bool,
+) -> None:
+    """Scenario 38: just above the reserve (1 MiB here) large uploads are refused, and the disk is low only while they last."""
+    monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(free_mib * MIB))
+    disk, log = DiskWatch(str(tmp_path), sizes=sizes_for(8 * MIB, Settings())), Log()
+    disk.look()
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        store.apply([log.entry(create_bucket())])
+        for n in range(deleted):
+            store.apply([log.entry(put(f"k{n}", inline_body(n + 1, bytes(15 * KIB))))])
+        store.apply([log.entry(delete(f"k{n}")) for n in range(deleted)])
+        store.commit()
+        generation = store.generation
+        compaction = Compaction(
+            store=store, disk=disk, clock=ManualClock(), on_swapped=lambda: None
+        )
+
+        async def look() -> None:
+            compaction.update(lambda: False)
+            await compaction.wait()
+
+        asyncio.run(look())
+
+        assert (store.generation != generation) is is_written_anew

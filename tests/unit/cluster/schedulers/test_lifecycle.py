@@ -1,0 +1,81 @@
+"""When the leader looks for what lifecycle rules let go, and by whose clock."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.catalog.schema.model import NodeId
+from sos.cluster.clocks import time_of_majority
+from sos.cluster.messages import AppKind, decode_app, encode_clock
+from sos.cluster.peer_state import Peers
+from sos.cluster.schedulers.lifecycle import Expiry
+
+
+@pytest.mark.parametrize(
+    ("clocks", "majority", "now"),
+    [([5], 1, 5), ([9, 5], 2, 5), ([5, 99, 6], 2, 6), ([5, 1, 6], 2, 5), ([99], 2, None)],
+)
+def test_one_wrong_clock_lets_nothing_go(clocks: list[int], majority: int, now: int | None) -> None:
+    """What expires is gone for good: a majority of the clocks must have passed the time."""
+    assert time_of_majority(clocks, majority) == now
+
+
+def test_a_clock_counts_while_its_node_is_heard() -> None:
+    clock = ManualClock()
+    peers, node = Peers(clock=clock), NodeId("n1@0000000000000001")
+    assert peers.clock_ms(node) is None
+    kind, fields = decode_app(encode_clock(7_000))
+    assert kind is AppKind.CLOCK
+    peers.take_clock(node, fields[0])
+    clock.advance(2)
+    assert peers.clock_ms(node) == 9_000
+    clock.advance(2)
+    assert peers.clock_ms(node) is None
+
+
+def test_one_walk_at_a_time() -> None:
+    """Every period, sooner after one that failed, at once by a new leader."""
+    clock = ManualClock()
+    started: list[dict[str, Any]] = []
+    ends: list[Callable[[bool, dict[str, Any]], None]] = []
+    cancelled: list[int] = []
+
+    def start(
+        kind: str, arguments: dict[str, Any], ended: Callable[[bool, dict[str, Any]], None]
+    ) -> int:
+        assert kind == "expire"
+        started.append(arguments)
+        ends.append(ended)
+        return len(started)
+
+    times: list[int | None] = [None]
+    expiry = Expiry(
+        clock=clock,
+        now_ms=lambda: times[0],
+        start_job=start,
+        cancel_job=cancelled.append,
+        period_s=3600,
+    )
+    expiry.update()
+    assert started == [], "no majority of clocks"
+    times[0] = 5
+    expiry.update()
+    expiry.update()
+    assert started == [{"now_ms": 5}]
+    ends[0](True, {})
+    clock.advance(3599)
+    expiry.update()
+    assert len(started) == 1
+    clock.advance(1)
+    expiry.update()
+    assert len(started) == 2
+    ends[1](False, {"error": "no leader"})
+    clock.advance(30)
+    expiry.update()
+    assert len(started) == 3
+    expiry.reset()
+    assert cancelled == [3]

@@ -1,0 +1,72 @@
+"""Do the two history checkers tell right from wrong? Judged by brute force, by correct stores, by planted lies."""
+
+from __future__ import annotations
+
+import random
+from functools import partial
+
+import pytest
+
+from sos.tools.prove import linearizability as checker
+from sos.tools.prove.total_order import finds_order
+from tests.support.checkers import linearizability, witness
+from tests.support.checkers.history import Kind, Op
+from tests.support.checkers.judging import judge
+from tests.support.checkers.random_history import (
+    brute,
+    compare_with_brute_force,
+    correct_store,
+    liars,
+    small,
+)
+
+
+def test_the_checker_agrees_with_brute_force() -> None:
+    """P2: a checker that differs from "try every order" on any small history is worthless.
+
+    More of them: ``python -m tests.support.checkers.random_history 250000``.
+    """
+    impossible = compare_with_brute_force(1, 4_000)
+
+    assert 600 < impossible < 3_900
+
+
+def test_correct_histories_are_accepted() -> None:
+    """P2, P8: no false alarm from either checker, with and without groups."""
+    for group_keys in (1, 4):
+        ops = correct_store(7, size=4_000, groups=20, group_keys=group_keys, clients=8)
+        assert linearizability.check(ops).holds
+        assert witness.check(ops) == []
+
+
+def test_planted_lies_are_found() -> None:
+    """P2, P8: at least 18 of 20 lies in long histories (the rest are legal by overlap); the witness finds all."""
+    found = [0, 0]
+    for ops in liars(20):
+        found[0] += not linearizability.check(ops).holds
+        found[1] += bool(witness.check(ops))
+    assert found[0] >= 18
+    assert found[1] == 20
+
+
+def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """faults.md 2.4: too many orders to try is a failure of the load, unless one is found that explains all."""
+    few = partial(checker.find_culprit, expansions_max=20)
+    monkeypatch.setattr(checker, "find_culprit", few)
+    ops = [
+        Op(id=n, kind=Kind.PUT, key="k", called=0.0, returned=9.0, value=f"v{n}", answer="ok")
+        for n in range(9)
+    ]
+    ops.append(Op(id=9, kind=Kind.GET, key="k", called=10.0, returned=11.0, answer="v4"))
+    assert list(judge(ops)) == []
+
+    ops.append(Op(id=10, kind=Kind.GET, key="k", called=12.0, returned=13.0, answer="v5"))
+    assert [promise for promise, _ in judge(ops)] == ["load"]
+
+
+def test_an_order_is_found_where_brute_force_finds_one() -> None:
+    """And nowhere else: it has the last word on what the checker gave up."""
+    draw = random.Random(2)
+    for _ in range(1_500):
+        ops = small(draw)
+        assert finds_order(ops) == brute({}, ops), ops

@@ -1,0 +1,45 @@
+"""Every scenario of the fault plan has something that makes it, and nothing is named that is no more."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.chaos.cluster import CRASH_POINTS, Strike
+from tests.chaos.driver import Report
+from tests.chaos.nemeses import NEMESES
+from tests.chaos.scenarios import BY_HAND, ELSEWHERE, SIMULATED
+from tests.support.faults.plan import Fault
+
+REPOSITORY = Path(__file__).parents[3]
+
+
+def test_every_scenario_is_made_somewhere() -> None:
+    """Fault plan, section 4: 1 to 99, each by a chaos fault for certain, by a test of its own, in simulation or by hand."""
+    made = {number for nemesis in NEMESES.values() for number in nemesis.scenarios}
+    assert made | set(ELSEWHERE) | SIMULATED | set(BY_HAND) == set(range(1, 100))
+
+
+def test_the_named_tests_exist() -> None:
+    """A test that was renamed or dropped takes its scenario with it unnoticed."""
+    for number, place in ELSEWHERE.items():
+        path, _, name = place.partition("::")
+        assert f"def {name}(" in (REPOSITORY / path).read_text(), (number, place)
+    for command in BY_HAND.values():
+        assert (REPOSITORY / command.split()[0]).exists()
+
+
+def _strike(kind: str, hits: int, scenarios: tuple[int, ...] = ()) -> Strike:
+    fault = Fault(kind=kind, target="any", start_s=0.0, stop_s=1.0, seed=1)
+    return Strike(fault=fault, hits=hits, scenarios=scenarios)
+
+
+def test_a_run_counts_the_scenarios_that_it_made() -> None:
+    """A crash at one point is not one at all of them, and a fault that touched nothing is none."""
+    strikes = [
+        _strike("crash-point", 1, CRASH_POINTS["put.replicate.quorum"]),
+        _strike("crash-point", 0, CRASH_POINTS["gc.before_unlink"]),
+        _strike("kill-leader", 1),
+        _strike("pause", 0),
+    ]
+
+    assert Report(seed=1, nodes=3, seconds=1.0, strikes=strikes).scenarios == {3, 16}

@@ -1,0 +1,87 @@
+"""A child dies with its parent from its first moment, not only once its imports are done."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from tests.support.cluster.nodes import is_alive
+from tests.support.cluster.objects import until
+
+REPOSITORY = Path(__file__).parents[3]
+_PARENT = """
+import subprocess, signal
+from sos.host.process.child import child_command
+child = subprocess.Popen(child_command("slow_to_import"))
+signal.pause()
+"""
+_SLOW = """
+import os, signal
+print(os.getpid(), flush=True)
+signal.pause()
+"""
+
+
+def test_a_child_that_is_still_importing_dies_with_its_parent(tmp_path: Path) -> None:
+    """Design 3: no child outlives its parent, however the parent dies, also in the first seconds."""
+    (tmp_path / "slow_to_import.py").write_text(_SLOW)
+    environment = {**os.environ, "PYTHONPATH": f"{tmp_path}:{REPOSITORY}"}
+    parent = subprocess.Popen(
+        [sys.executable, "-c", _PARENT], env=environment, stdout=subprocess.PIPE, text=True
+    )
+    assert parent.stdout is not None
+    child = int(parent.stdout.readline())
+    parent.kill()
+    parent.wait()
+    try:
+        end = time.monotonic() + 10
+        while is_alive(child):
+            assert time.monotonic() < end, "the child outlived its parent"
+            time.sleep(0.01)
+    finally:
+        parent.stdout.close()
+        if is_alive(child):
+            os.kill(child, signal.SIGKILL)
+
+
+def test_a_process_lives_until_its_last_thread_has_ended() -> None:
+    """So long it holds its ports. One that was killed shows as a zombie before that, and a restart found them taken."""
+    program = (
+        "import ctypes, signal, threading; threading.Thread(target=signal.pause).start(); "
+        "ctypes.CDLL(None).pthread_exit(None)"
+    )
+    with subprocess.Popen([sys.executable, "-c", program]) as process:
+        try:
+            status = Path(f"/proc/{process.pid}/status")
+            until(lambda: "zombie" in status.read_text(), "its first thread has ended", 20)
+            assert is_alive(process.pid)
+        finally:
+            process.kill()
+        until(lambda: not is_alive(process.pid), "all threads have ended", 20)
+
+
+def test_run_by_hand_it_says_so() -> None:
+    """`python -m sos.host.process.child` without a supervisor: one line, exit code not 0."""
+    done = subprocess.run(
+        [sys.executable, "-m", "sos.host.process.child"],
+        cwd=REPOSITORY,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (2, "this module is started by `sos serve`\n")
+
+
+def test_a_child_of_somebody_else_does_not_run() -> None:
+    """The parent that it was started for is gone already: it ends before it imports anything."""
+    done = subprocess.run(
+        [sys.executable, "-m", "sos.host.process.child", "1", "no_such_module"],
+        cwd=REPOSITORY,
+        capture_output=True,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (71, b"")

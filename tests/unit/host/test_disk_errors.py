@@ -1,0 +1,91 @@
+"""Which ends with 74 are held against a disk (scenario 40)."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from sos.base.errors import StartRefused
+from sos.config.loader import load
+from sos.config.model import Config
+from sos.host.disk_errors import check_disk_errors, has_room_again, note_disk_error
+from sos.host.disk_sizes import disk_sizes
+from tests.support.faults.calls import failing
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> Config:
+    (tmp_path / "blobs").mkdir()
+    (tmp_path / "journal").mkdir()
+    (tmp_path / "journal" / "vote").touch()
+    return load({"data": str(tmp_path), "name": "n1"}, environment={}, cores=2)
+
+
+def _end_twice_and_start(config: Config) -> None:
+    note_disk_error(config, 1000)
+    note_disk_error(config, 2000)
+    check_disk_errors(config, 3000)
+
+
+def _leave_free(monkeypatch: pytest.MonkeyPatch, free_bytes: int) -> None:
+    real = os.statvfs("/")
+    blocks = -(-free_bytes // real.f_frsize)
+    space = os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
+    monkeypatch.setattr(os, "statvfs", lambda _: space)
+
+
+def test_errors_count_below_the_reserve_too(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node may run there for days. The only member must not be told to empty its directory."""
+    _leave_free(monkeypatch, disk_sizes(config).reserve - 1)
+    with pytest.raises(StartRefused, match=r"failed twice.* only if other members have the data"):
+        _end_twice_and_start(config)
+
+
+def test_the_empty_place_of_a_directory_is_no_room(config: Config, tmp_path: Path) -> None:
+    """P1: a full disk was unmounted while its node waited, which then formed a new cluster on the mount point."""
+    (tmp_path / "identity").touch()
+    assert has_room_again(config)
+
+    shutil.rmtree(tmp_path)
+    assert not has_room_again(config)
+    tmp_path.mkdir()
+    assert not has_room_again(config)
+
+
+def test_a_copy_on_a_new_disk_starts_at_once(
+    config: Config, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Who did as told was told again to replace the disk."""
+    with pytest.raises(StartRefused, match="copy the directory"):
+        _end_twice_and_start(config)
+
+    copy = shutil.copytree(config.node.data, tmp_path_factory.mktemp("new") / "data")
+
+    check_disk_errors(load({"data": str(copy), "name": "n1"}, environment={}, cores=2), 3000)
+
+
+def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With some space the node starts at once."""
+    _leave_free(monkeypatch, 0)
+    _end_twice_and_start(config)
+
+
+def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`df` does not show it. With a larger one the node starts at once."""
+    monkeypatch.setattr(os, "posix_fallocate", failing(errno.EDQUOT))
+    _end_twice_and_start(config)
+    assert list(Path(config.node.data, "blobs").iterdir()) == []
+
+
+def test_a_file_of_another_user_is_no_bad_disk(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After `chown` the node starts at once. Root may read everything: the question itself is answered."""
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "vote")
+    _end_twice_and_start(config)

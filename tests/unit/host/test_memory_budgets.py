@@ -1,0 +1,178 @@
+"""What a node takes of its memory, and who is refused before it is gone (scenario 45)."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import Executor
+from pathlib import Path
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.base.errors import DiskFull, QueueFull
+from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
+from sos.blob.memory_budget import UploadRoom
+from sos.blob.replica_stream import Lane, Piece
+from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
+from sos.blob.store.writer import StoredBlob
+from sos.catalog.schema.model import NodeId
+from sos.host.memory_sizes import gateways_for, memory_bytes, sizes_for
+from sos.s3.http.upload_admission import Intake
+from sos.s3.protocol.checksums import new_hasher
+from sos.service import server_side_copy
+
+
+def test_a_small_machine_gets_less_of_everything() -> None:
+    """256 MiB are enough for one gateway, and what its bodies may hold fits beside the processes."""
+    small, large = sizes_for(256 * MIB, 1), sizes_for(16 * GIB, 4)
+
+    assert small.uploads + small.answers <= 96 * MIB
+    assert large.answers == STREAMED_BYTES_MAX
+    assert large.uploads > GIB
+    assert [gateways_for(size, 8) for size in (64 * MIB, 256 * MIB, GIB)] == [1, 1, 4]
+    assert gateways_for(GIB, 2) == 2
+
+
+@pytest.mark.parametrize(
+    ("groups", "limits", "expected"),
+    [
+        ("0::/a/b\n", {"a/memory.max": "5000", "a/b/memory.max": "max"}, 5000),
+        ("0::/\n", {"memory.max": "7000"}, 7000),  # in a container
+        ("0::/\n", {"memory.max": "7000", "memory.high": "6000"}, 6000),
+        ("4:memory:/x\n0::/\n", {"memory/x/memory.limit_in_bytes": "9000"}, 9000),
+        ("4:memory:/not-seen-here\n", {"memory/memory.limit_in_bytes": "9000"}, 9000),
+    ],
+)
+def test_the_tightest_control_group_counts(
+    tmp_path: Path, groups: str, limits: dict[str, str], expected: int
+) -> None:
+    """Version 1 and 2, and groups above the own one."""
+    own = tmp_path / "own"
+    own.write_text(groups)
+    for name, text in limits.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text + "\n")
+
+    assert memory_bytes(str(tmp_path), str(own)) == expected
+    assert memory_bytes(str(tmp_path / "none"), str(own)) > GIB // 4  # the machine's
+
+
+def test_buffers_count_until_their_last_view_is_gone() -> None:
+    """The bytes that a disk or a member has not taken yet."""
+    before = held_bytes()
+    view = aligned_buffer(MIB)[1000:2000]
+    assert held_bytes() - before >= MIB
+
+    del view
+
+    assert held_bytes() == before
+
+
+class _Target:
+    """Takes all that is written, or fails with ``error``."""
+
+    unsent_bytes = 0
+
+    def __init__(self, error: type[Exception] | None = None) -> None:
+        self._error = error
+
+    async def __aenter__(self) -> _Target:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def write(self, data: Buffer, crc: int | None = None) -> None:
+        if self._error is not None:
+            raise self._error("no room")
+
+    async def commit(self) -> StoredBlob:
+        raise AssertionError("the body has not ended")
+
+
+@pytest.mark.parametrize("error", [None, DiskFull], ids=["stalled", "failed"])
+def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None) -> None:
+    """P17, P18: what each of many slow clients keeps would be missing for all; so would what each failed write leaves to the collector."""
+
+    async def run() -> int:
+        lane = Lane(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
+        lane.push(Piece(aligned_buffer(MIB), 0))
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert lane.is_alive == (error is None)
+        held = held_bytes()
+        lane.give_up("the test is over")
+        return held
+
+    assert asyncio.run(run()) == 0
+
+
+def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Scenario 45: SlowDown instead of a wait without end; a small one passes."""
+    monkeypatch.setattr(server_side_copy, "BODY_IDLE_S_MAX", 0.0)
+    copier = server_side_copy.Copier(new_hasher, Executor(), 8 * MIB)
+
+    async def copy(size_bytes: int) -> None:
+        async with copier.turn(size_bytes):
+            pass
+
+    async def run() -> None:
+        for _ in range(2):
+            async with copier.turn(GIB):
+                await copy(KIB)
+                with pytest.raises(QueueFull):
+                    await copy(MIB)
+
+    asyncio.run(run())
+
+
+def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> None:
+    """Scenario 45: SlowDown for newcomers; uploads under way wait for the disks; over by itself."""
+    held = 0
+    room = UploadRoom(20 * MIB, held=lambda: held)
+
+    async def run() -> None:
+        nonlocal held
+        with room.upload():
+            held = 20 * MIB
+            with pytest.raises(QueueFull), room.upload():
+                pass
+            waiting = asyncio.ensure_future(room.wait(lambda: None))
+            await asyncio.sleep(0)
+            assert not waiting.done()
+            held = 5 * MIB
+            await asyncio.wait_for(waiting, 5.0)
+            with room.upload():
+                pass
+        held = 20 * MIB  # of replicas that members send
+        with room.upload():
+            pass
+
+    asyncio.run(run())
+
+
+def test_slow_clients_cost_little() -> None:
+    """Scenario 65: thousands of slow uploads fit into an ordinary machine."""
+    room = UploadRoom(sizes_for(8 * GIB, 2).uploads, held=lambda: 0)
+    uploads = [room.upload() for _ in range(1000)]
+
+    for upload in uploads:
+        upload.__enter__()
+
+    for upload in uploads:
+        upload.__exit__(None, None, None)
+
+
+def test_large_deletes_that_wait_share_a_budget() -> None:
+    """Scenario 45: without a quorum, 40 of 1 MB each had the leader's gateway killed again and again."""
+    intake = Intake(Executor(), 64 * MIB)
+
+    with intake.document(7 * MIB):
+        with intake.document(MIB):
+            pass
+        with pytest.raises(QueueFull), intake.document(MIB + 1):
+            pass
+    with intake.document(9 * MIB):
+        pass

@@ -1,0 +1,90 @@
+"""What a burst left free inside a process goes back to the machine."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from sos.base.limits import BLOCK_BYTES
+from sos.blob.store.buffers import block_buffer, forget_unneeded
+from sos.host import memory_monitor
+
+
+def _resident_kib() -> int:
+    lines = Path("/proc/self/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("RssAnon"))
+
+
+@pytest.fixture
+def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """What a gateway does every few seconds, once."""
+    monkeypatch.setattr(memory_monitor, "_EVERY_S", 0.0)
+
+    def once() -> None:
+        done = False
+
+        def forget() -> None:
+            nonlocal done
+            if not done:
+                forget_unneeded()
+            done = True
+
+        async def wait() -> None:
+            memory = memory_monitor.FreeMemory(0, forget)
+            task = asyncio.get_running_loop().create_task(memory.give_back())
+            for _ in range(5):
+                await asyncio.sleep(0)
+            task.cancel()
+            memory.close()
+
+        asyncio.run(wait())
+
+    return once
+
+
+def test_free_memory_between_used_one_is_given_back(give_back: Callable[[], None]) -> None:
+    """P18: 60 MiB are free, but something small behind them keeps the heap as large as it was."""
+    pieces = [bytearray(b"x" * 20_000) for _ in range(6_000)]
+    kept = pieces[::2]
+    del pieces
+    before = _resident_kib()
+    give_back()
+    assert before - _resident_kib() > 30 * 1024
+    assert len(kept) == 3_000
+
+
+def test_buffers_that_nobody_needs_any_more_go(give_back: Callable[[], None]) -> None:
+    """P18: what one burst of large bodies left free; what goes on being used stays, for new memory is slow."""
+    give_back()
+    _fill_blocks(7)
+    before = _resident_kib()
+    give_back()
+    assert before - _resident_kib() < 3 * 1024  # they were needed since the last time
+    for _ in range(3):
+        _fill_blocks(1)
+    give_back()
+    assert before - _resident_kib() > 5 * BLOCK_BYTES // 1024
+
+
+def _fill_blocks(count: int) -> None:
+    """So many at a time, with content."""
+    blocks = [block_buffer(BLOCK_BYTES) for _ in range(count)]
+    for block in blocks:
+        block[:] = b"x" * BLOCK_BYTES
+
+
+def test_figures_that_cannot_be_read_leave_the_last_answer(tmp_path: Path) -> None:
+    """P18: the watch over connections and every newcomer ask; an error would end their turn."""
+    memory = memory_monitor.FreeMemory(0, lambda: None)
+    assert memory.is_short()
+    unreadable = os.open(tmp_path, os.O_RDONLY)
+    os.dup2(unreadable, memory._figures)
+    os.close(unreadable)
+
+    assert memory.is_short()
+
+    memory.close()

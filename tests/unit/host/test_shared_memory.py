@@ -1,0 +1,114 @@
+"""Two gateways of one node, over one directory: what is promised of a node holds for both together."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from sos.base.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
+from sos.host.shared_memory import Siblings, new_memory
+from sos.workers.throttle import Courtesy
+from tests.unit.blob.test_files import Bed, blob
+from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
+from tests.unit.workers.test_throttle import Node, pieces_beside_a_client
+
+Pair = tuple[Siblings, Siblings]
+
+
+@pytest.fixture
+def pair() -> Iterator[Pair]:
+    memory = new_memory(2)
+    with closing(Siblings(memory, 0)) as one, closing(Siblings(memory, 1)) as two:
+        os.close(memory)
+        yield one, two
+
+
+def test_copies_yield_to_the_clients_of_a_sibling(pair: Pair) -> None:
+    """Connections are spread by chance: the one with the copies had no client, and went at full speed."""
+    node = Node()
+    node.courtesy = Courtesy(node.clock, siblings=pair[0])
+    node.copying = Courtesy(node.clock, siblings=pair[1])
+
+    assert node.serve(10, copies=False) == RESYNC_BYTES_S_MAX / 4
+    assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX)
+    # and what clients wait beside a sibling's copies is never taken for peace
+    assert node.serve(20, slower=3) == RESYNC_BYTES_S_MIN
+    node.clock.advance(1)
+    assert node.copying.allowed_bytes_s() == RESYNC_BYTES_S_MAX
+
+
+def test_copies_go_between_the_requests_of_a_sibling(pair: Pair) -> None:
+    """Decision 101: they share disk and processors."""
+    assert set(pieces_beside_a_client(waits_s=0.007, rests_s=0.013, pair=pair)) == {False}
+
+
+def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+    """Scenario 57: a new leader's request reaches the other one. Who waits holds nothing; a turn ends with its process."""
+    one, two = (Bed(tmp_path, siblings=siblings).files for siblings in pair)
+
+    async def copy(*numbers: int) -> None:
+        async with two.copying([blob(number) for number in numbers]):
+            return
+
+    async def scenario() -> None:
+        async with asyncio.timeout(5), one.copying([blob(2)]):
+            waiting = asyncio.create_task(copy(1, 2))
+            await asyncio.create_task(copy(3))
+            async with one.copying([blob(1)]):
+                assert not waiting.done()
+            pair[0].close()
+            await waiting
+
+    asyncio.run(scenario())
+    one.close()
+    two.close()
+
+
+def test_a_copy_of_the_catalog_is_made_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+    """Both counted on the same room; and one gave its name to the half written file of the other."""
+    gateways = [Served(tmp_path, siblings) for siblings in pair]
+
+    async def scenario() -> list[FakeExchange]:
+        asked = [FakeExchange(N2, "0" * 32, cut_after=0) for _ in gateways]
+        await asyncio.gather(*map(Served.ask, gateways, asked), return_exceptions=True)
+        return asked
+
+    assert [one.size_bytes for one in asyncio.run(scenario())] == [len(COPY)] * 2
+    assert [one.reader.refreshed for one in gateways] == [1, 0]
+
+
+def test_a_replica_is_not_judged_while_it_is_copied(tmp_path: Path, pair: Pair) -> None:
+    """A slow verdict moved the good replica that had come meanwhile."""
+    beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
+    beds[0].file(blob(1)).write_bytes(b"rot" * 99)
+
+    async def scenario() -> bool:
+        async with beds[1].files.copying([blob(1)]):
+            late = asyncio.create_task(beds[0].files.quarantine(blob(1)))
+            await asyncio.create_task(beds[0].files.bad_copies())  # the same thread, after it
+            assert beds[0].file(blob(1)).exists()
+            await beds[1].put(blob(1), b"sound")
+        return await late
+
+    assert not asyncio.run(scenario())
+    for bed in beds:
+        bed.files.close()
+
+
+def test_a_replica_is_judged_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+    """Of two verdicts on it, one moves the file."""
+    beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
+    beds[0].file(blob(1)).write_bytes(b"rot" * 99)
+
+    async def scenario() -> list[bool]:
+        verdicts = [bed.files.quarantine(blob(1)) for bed in beds]
+        return sorted(await asyncio.gather(*verdicts), reverse=True)
+
+    assert asyncio.run(scenario()) == [True, False]
+    for bed in beds:
+        bed.files.close()

@@ -1,0 +1,122 @@
+"""The service and the containers of docs/deploy start a node with settings that it has; Prometheus takes the rest."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import pytest
+
+from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
+from sos.cli.commands import serve
+from sos.cli.options import given_flags
+from sos.config.loader import Config, load
+
+DEPLOY = Path(__file__).parents[3] / "docs" / "deploy"
+_SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"
+# `scripts/check.py` puts it beside the interpreter.
+_PROMTOOL = shutil.which("promtool") or shutil.which("promtool", path=Path(sys.executable).parent)
+_needs_promtool = pytest.mark.skipif(_PROMTOOL is None, reason="needs promtool")
+
+
+def _served(command: Sequence[str], environment: Mapping[str, str]) -> Config:
+    """What `sos serve` makes of a command line and an environment. Raises: for an option or a variable that it has not."""
+    assert command[0] == "serve"
+    flags = dict(serve.make_context("serve", list(command[1:])).params)
+    assert flags.pop("config_file") is None
+    return load(given_flags(flags), environment=environment)
+
+
+def test_the_service_names_settings_and_exit_codes_that_there_are() -> None:
+    """A misspelt option would show when a machine comes up again at night."""
+    unit = (DEPLOY / "sos.service").read_text()
+    (command,) = re.findall(r"^ExecStart=\S+/sos (.+)$", unit, re.MULTILINE)
+    environment = {
+        "SOS_NAME": "n1",
+        "SOS_SEEDS": _SEEDS,
+        "SOS_S3": "10.0.0.1:9000",
+        "SOS_ADMIN": "127.0.0.1:9400",
+        "SOS_CLUSTER_KEY": "a secret of sixteen and more",
+    }
+
+    config = _served(command.split(), environment)
+
+    assert set(re.findall(r"SOS_\w+", unit)) == set(environment)
+    assert config.node.data == "/var/lib/" + re.findall(r"^StateDirectory=(.+)$", unit, re.M)[0]
+    assert f"\nRestartPreventExitStatus={EXIT_BUG} {EXIT_DAMAGE} {EXIT_REMOVED}\n" in unit
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+def test_systemd_understands_the_service(tmp_path: Path) -> None:
+    """It ignores what it does not know, with no more than a line in its log."""
+    unit = tmp_path / "sos.service"
+    text = (DEPLOY / "sos.service").read_text()
+    unit.write_text(text.replace("ExecStart=/opt/sos/bin/sos", f"ExecStart={sys.executable}"))
+
+    done = subprocess.run(
+        ["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=60
+    )
+
+    assert [line for line in done.stderr.splitlines() if "sos.service" in line] == []
+    assert done.returncode == 0
+
+
+def test_the_containers_name_settings_that_there_are() -> None:
+    """Three nodes that find each other, each with its own name, volume and port."""
+    compose = (DEPLOY / "compose.yaml").read_text()
+    (command,) = re.findall(r"^CMD (\[.+\])$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)
+    shared = dict(re.findall(r"^    (SOS_\w+): (.+)$", compose, re.MULTILINE))
+    assert shared["SOS_CLUSTER_KEY"].startswith("${SOS_CLUSTER_KEY:?")
+    assert shared["SOS_ROOT_SECRET_KEY"] == "${SOS_ROOT_SECRET_KEY:-}"
+    shared |= {
+        "SOS_CLUSTER_KEY": "a secret of sixteen and more",
+        "SOS_ROOT_ACCESS_KEY": "",
+        "SOS_ROOT_SECRET_KEY": "",
+    }
+    services = re.findall(r"environment: \{<<: \*environment, (SOS_\w+): (\w+)\}", compose)
+
+    configs = [_served(json.loads(command), {**shared, key: name}) for key, name in services]
+
+    assert [config.node.name for config in configs] == ["n1", "n2", "n3"]
+    for config in configs:
+        assert [seed.name for seed in config.node.seeds] == ["n1", "n2", "n3"]
+        assert f'volumes: ["{config.node.name}:{config.node.data}"]' in compose
+        assert f':{config.s3.listen.port}"]' in compose
+        assert f"http://{config.admin.listen}/readyz" in compose
+
+
+def _promtool(*arguments: str | Path) -> None:
+    assert _PROMTOOL is not None
+    done = subprocess.run([_PROMTOOL, *arguments], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@_needs_promtool
+def test_each_alert_fires_and_none_for_a_healthy_cluster() -> None:
+    """On made-up series; that nodes export their names is tested beside real ones."""
+    rules, cases = DEPLOY / "alerts.yml", DEPLOY / "alerts.test.yml"
+
+    _promtool("test", "rules", cases)
+
+    alerts = set(re.findall(r"alert: (\w+)", rules.read_text()))
+    assert alerts <= set(re.findall(r"\bSos\w+", cases.read_text()))
+
+
+@_needs_promtool
+def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> None:
+    """Grafana shows a wrong one as a small mark on an empty panel."""
+    panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    rules = [
+        {"record": f"query_{number}", "expr": query.replace("$__rate_interval", "1m")}
+        for number, query in enumerate(queries)
+    ]
+    file = tmp_path / "rules.yml"  # JSON is YAML
+    file.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
+
+    _promtool("check", "rules", file)

@@ -1,0 +1,206 @@
+"""When a node that is behind shows what it applied."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, cast
+
+import pytest
+
+from sos.base.clock import Clock, ManualClock
+from sos.raft.api import Entry, LogEntry, RaftSettings
+from sos.raft.apply import Applying
+from sos.raft.engine import COMMAND, NO_OP
+from sos.raft.members import MemberList
+from tests.support.raft_sim.machine import MapMachine
+from tests.support.raft_sim.world import SimClock, World
+
+
+class _Behind:
+    """What applying sees of the engine and its log: ``last`` entries, all of them committed."""
+
+    def __init__(self, last: int) -> None:
+        self.last, self.applied = last, 1
+        self.commands: dict[int, bytes] = {}  # all others are NO_OPs
+        self.entries_read = 0
+
+    def commit_index(self) -> int:
+        return self.last
+
+    def applied_index(self) -> int:
+        return self.applied
+
+    def is_leader(self) -> bool:
+        return False
+
+    def set_applied(self, index: int) -> None:
+        self.applied = index
+
+    def sync(self) -> None:
+        """They are durable."""
+
+    def forget_cached(self, index: int) -> None:
+        """Their pages are free."""
+
+    def read_entries(self, first: int, count: int, bytes_max: int) -> list[Entry]:
+        entries: list[Entry] = []
+        for index in range(first, first + count):
+            command = self.commands.get(index, NO_OP)
+            bytes_max -= len(command)
+            if entries and bytes_max < 0:
+                break
+            entries.append((command, index, 1))
+        self.entries_read += len(entries)
+        return entries
+
+
+class _Slow(MapMachine):
+    """Takes its time. ``commits``: how many entries each had."""
+
+    def __init__(self, *, entry_s: float, commit_s: float = 0.0) -> None:
+        super().__init__(MemberList(members=()))
+        self.clock, self._entry_s, self._commit_s = ManualClock(), entry_s, commit_s
+        self.commits: list[int] = []
+
+    def apply(self, entries: Sequence[LogEntry], /, *, hold: bool = False) -> Sequence[object]:
+        self.clock.advance(self._entry_s * len(entries))
+        return super().apply(entries, hold=hold)
+
+    def commit(self) -> None:
+        self.clock.advance(self._commit_s)
+        before = self.index
+        super().commit()
+        self.commits.append(self.index - before)
+
+    def backlog(self, count: int) -> _Behind:
+        node = _Behind(last=1 + count)
+        node.commands = {n: COMMAND + self.encode(n, 20_000) for n in range(2, 2 + count)}
+        return node
+
+
+class _Nobody:
+    """Of a follower nobody waits for results, and lists are not followed here."""
+
+    def __init__(self, *, is_newcomer: bool = False) -> None:
+        self.is_newcomer = is_newcomer
+
+    def answer(self, *_: object) -> None: ...
+    def applied(self, _: int) -> None: ...
+
+
+def _applying(
+    node: _Behind,
+    machine: MapMachine,
+    *,
+    gather_s: float = 0.0,
+    clock: Clock | None = None,
+    is_newcomer: bool = False,
+    entries_max: int = 10,
+) -> Applying:
+    return Applying(
+        core=cast(Any, node),
+        log=cast(Any, node),
+        machine=machine,
+        membership=cast(Any, _Nobody(is_newcomer=is_newcomer)),
+        proposals=cast(Any, _Nobody()),
+        clock=clock or SimClock(World(1)),
+        settings=RaftSettings(apply_entries_max=entries_max, apply_gather_s=gather_s),
+        wake=lambda: None,
+        flush_results=lambda: None,
+        has_room=lambda: True,
+        is_laborious=lambda payload: len(payload) > 500,
+    )
+
+
+def test_who_asked_first_waits_for_no_later_reader() -> None:
+    """P8: under load somebody asks all the time, and a read has three seconds."""
+    node = _Behind(last=1000)
+    machine = MapMachine(MemberList(members=()))
+    applying = _applying(node, machine)
+    asked: list[int] = []
+
+    for _ in range(300):
+        asked.append(node.last)
+        applying.want(node.last)
+        node.last += 5
+        applying.turn()
+        held = 1 + 10 * (len(asked))
+        late = [index for index in asked if node.applied < index <= min(held, node.last)]
+        assert not late
+
+    assert node.applied > 2000
+
+
+def test_no_reader_finds_a_laborious_entry_waiting() -> None:
+    """Decision 54: it shows at once, with what came before it; light ones gather again after it."""
+    node = _Behind(last=1)
+    machine = MapMachine(MemberList(members=()))
+    applying = _applying(node, machine, gather_s=1.0)
+    shown = []
+
+    for padding in (0, 0, 1000, 0, 0, 1000):
+        node.last += 1
+        node.commands[node.last] = COMMAND + machine.encode(node.last, padding)
+        applying.turn()
+        applying.turn()
+        shown.append(machine.applied()[0])
+
+    assert shown == [1, 1, 4, 4, 4, 7]
+
+
+def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
+    """P17: heartbeats are sent and answered by the same thread."""
+    machine = _Slow(entry_s=0.1)
+    clock, node = machine.clock, machine.backlog(10)
+    applying = _applying(node, machine, clock=clock)
+
+    for _ in range(10):
+        before = clock.monotonic()
+        applying.turn()
+        assert clock.monotonic() - before < 0.2
+
+    assert node.applied == 11
+    assert node.entries_read == 10, "what a turn leaves is not read for it"
+
+
+def test_a_turn_ends_in_time_also_if_its_entries_are_empty() -> None:
+    """Decision 113: each takes 256 abandoned uploads along, also those that elections add."""
+    machine = _Slow(entry_s=0.04)
+    node = _Behind(last=200)
+    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
+    began_s = machine.clock.monotonic()
+
+    applying.turn()
+
+    assert 0 < machine.clock.monotonic() - began_s < 0.2
+
+
+@pytest.mark.parametrize(("commit_s", "most"), [(0.001, 6), (0.04, 81)], ids=["ssd", "slow disk"])
+def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, most: int) -> None:
+    """Decision 101: a commit of 16 MiB kept the syncs of clients on the same disk waiting for 30 ms."""
+    machine = _Slow(entry_s=0.001, commit_s=commit_s)
+    clock, node = machine.clock, machine.backlog(500)
+    applying = _applying(
+        node, machine, clock=clock, gather_s=0.04, is_newcomer=True, entries_max=1024
+    )
+    began_s = clock.monotonic()
+
+    for _ in range(500):  # no time passes between them: nothing waits for more to gather
+        applying.turn()
+
+    assert node.applied == node.last
+    assert max(machine.commits) <= most
+    assert clock.monotonic() - began_s < 1.7 * 500 * 0.001
+
+
+def test_a_turn_applies_no_more_bytes_than_it_may() -> None:
+    """The disk is asked for room once a turn."""
+    machine = _Slow(entry_s=0.0)
+    node = machine.backlog(300)
+    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
+    applying.want(2)
+
+    applying.turn()
+
+    applied_bytes = sum(len(node.commands[index]) for index in range(2, node.applied + 1))
+    assert 0 < applied_bytes <= RaftSettings().apply_bytes_max

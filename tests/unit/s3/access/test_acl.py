@@ -1,0 +1,120 @@
+"""ACLs: grants one by one and canned, in headers and documents (s3.md 1.3)."""
+
+from __future__ import annotations
+
+import pytest
+
+from sos.s3.access.acl import (
+    BUCKET_OWNER,
+    EVERYBODY,
+    SIGNED,
+    accounts_in,
+    acl_allows,
+    is_public,
+    parse_acl,
+    parse_acl_document,
+    render_acl,
+    simplified,
+)
+from tests.support.s3.requests import refusal
+
+ME, BUCKETS, OTHER = "0a" * 32, "0b" * 32, "0c" * 32
+
+
+def named(**grants: str) -> str:
+    """The ACL of a request with these grant headers, by an owner who is not the bucket's."""
+    headers = {f"x-amz-grant-{name.replace('_', '-')}": value for name, value in grants.items()}
+    return simplified(parse_acl(headers), owner_id=ME, bucket_owner_id=BUCKETS)
+
+
+@pytest.mark.parametrize(
+    ("acl", "expected"),
+    [
+        (named(full_control=f"id={ME}"), "private"),
+        (named(full_control=f'id="{ME}"', read=f'uri="{EVERYBODY}"'), "public-read"),
+        (named(full_control=f"id={ME}, id={BUCKETS}"), "bucket-owner-full-control"),
+        (named(full_control=f"id={ME}", read=f"id={BUCKETS}"), "bucket-owner-read"),
+    ],
+)
+def test_grants_that_equal_a_canned_acl_are_that_one(acl: str, expected: str) -> None:
+    """So what means the same is judged the same, and stored as one word."""
+    assert acl == expected
+
+
+@pytest.mark.parametrize(
+    ("grants", "on_bucket", "on_object"),
+    [
+        ({"read": f"id={OTHER}"}, {"s3:listbucket"}, {"s3:getobject"}),
+        ({"write": f"id={OTHER}"}, {"s3:putobject", "s3:deleteobject"}, set()),
+        ({"read_acp": f"id={OTHER}"}, {"s3:getbucketacl"}, {"s3:getobjectacl"}),
+        ({"write_acp": f"id={OTHER}"}, {"s3:putbucketacl"}, {"s3:putobjectacl"}),
+        (
+            {"full_control": f"id={OTHER}"},
+            {*("s3:listbucket", "s3:putobject", "s3:deleteobject"), "s3:getbucketacl", "s3:putbucketacl"},
+            {"s3:getobject", "s3:getobjectacl", "s3:putobjectacl"},
+        ),
+    ],
+)  # fmt: skip
+def test_what_a_permission_opens(
+    grants: dict[str, str], on_bucket: set[str], on_object: set[str]
+) -> None:
+    """UG: acl-overview, mapping of ACL permissions; to the one who is named and nobody else."""
+    actions = [
+        *("s3:listbucket", "s3:putobject", "s3:deleteobject", "s3:getbucketacl", "s3:putbucketacl"),
+        *("s3:getobject", "s3:getobjectacl", "s3:putobjectacl"),
+    ]
+    acl = named(**grants)
+    for of_object, expected in ((False, on_bucket), (True, on_object)):
+        opened = {
+            action
+            for action in actions
+            if acl_allows(acl, action, frozenset({OTHER}), of_object=of_object)
+        }
+        assert opened == expected
+        strangers = frozenset({ME, EVERYBODY, SIGNED, BUCKET_OWNER})
+        assert not any(
+            acl_allows(acl, action, strangers, of_object=of_object) for action in actions
+        )
+
+
+def test_who_is_named() -> None:
+    """Accounts have to be there; groups of everybody make an ACL public."""
+    acl = named(
+        read=f"id={OTHER}, uri={SIGNED}", write="uri=http://acs.amazonaws.com/groups/s3/LogDelivery"
+    )
+    assert accounts_in(acl) == {OTHER}
+    assert is_public(acl)
+    assert not is_public(named(read=f"id={OTHER}"))
+    assert accounts_in("public-read") == frozenset()
+
+
+def test_a_document_says_what_was_stored() -> None:
+    """Clients read an ACL, change it and write it back; the owner may be left out, but not exchanged."""
+    acl = named(read=f"id={OTHER}", full_control=f"id={ME}")
+    written = render_acl(acl, owner_id=ME, bucket_owner_id=BUCKETS)
+    assert parse_acl_document(written, owner_id=ME, bucket_owner_id=BUCKETS) == acl
+    assert written.count(b"<Grant>") == 2
+    assert (
+        refusal(parse_acl_document, written, owner_id=OTHER, bucket_owner_id=BUCKETS).code
+        == "AccessDenied"
+    )
+    empty = f"<AccessControlPolicy><Owner><ID>{ME}</ID></Owner><AccessControlList/></AccessControlPolicy>"
+    nothing = parse_acl_document(empty.encode(), owner_id=ME, bucket_owner_id=ME)
+    assert b"<AccessControlList></AccessControlList>" in render_acl(
+        nothing, owner_id=ME, bucket_owner_id=ME
+    )
+
+
+@pytest.mark.parametrize(
+    ("value", "code"),
+    [
+        ("nobody", "InvalidArgument"),
+        ("id=nobody", "InvalidArgument"),
+        ("uri=http://example.org/", "InvalidArgument"),
+        ("emailAddress=a@example.org", "MethodNotAllowed"),
+        (",".join([f"id={OTHER}"] * 101), "InvalidRequest"),
+    ],
+)
+def test_grants_that_cannot_be(value: str, code: str) -> None:
+    """Refused by name; by e-mail as AWS does since 2025."""
+    assert refusal(parse_acl, {"x-amz-grant-read": value}).code == code

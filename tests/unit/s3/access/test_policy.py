@@ -1,0 +1,286 @@
+"""What is refused as a policy, and who may do what by policy, ACL, ownership and public access block (s3.md 1.3)."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.s3.access.actions import ACTIONS, Want, wants_of
+from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
+from sos.s3.access.permissions import BucketRules, asker, may, stored_acl
+from sos.s3.access.policy import POLICY_BYTES_MAX, parse_bucket_policy
+from sos.s3.access.policy_conditions import SEPARATOR, TAG_KEYS, parse_conditions
+from sos.s3.errors import S3Error
+from tests.support.s3.requests import find_operation, refusal
+from tests.support.samples.catalog import object_record
+from tests.unit.s3.access.test_limited_keys import REQUESTS
+
+ROOT_ID = "0a" * 32
+ROOT, ALICE = AccountId(""), AccountId("0b" * 32)
+STATEMENT = {
+    "Effect": "Allow",
+    "Principal": "*",
+    "Action": "s3:GetObject",
+    "Resource": "arn:aws:s3:::buk/*",
+}
+
+
+def policy_of(*statements: dict[str, Any], **more: Any) -> bytes:
+    return json.dumps({"Version": "2012-10-17", "Statement": statements, **more}).encode()
+
+
+def changed(**fields: Any) -> bytes:
+    """The good statement with other fields; None leaves one out."""
+    return policy_of({name: value for name, value in (STATEMENT | fields).items() if value})
+
+
+# --- what is refused ------------------------------------------------------------------------------
+BAD: dict[str, bytes] = {
+    "empty": b"",
+    "not JSON": b"{",
+    "no object": b"[]",
+    "half a character": b'{"Version": "2012-10-17", "Id": "\\ud800", "Statement": []}',
+    "deep": b'{"Statement":' + b"[" * 10_000,
+    "a name twice": b'{"Version": "2012-10-17", "Version": "2012-10-17", "Statement": []}',
+    "no statement": policy_of(),
+    "statement is a text": json.dumps({"Statement": "x"}).encode(),
+    "version": policy_of(STATEMENT, Version="2013-01-01"),
+    "unknown field": policy_of(STATEMENT, Extra=1),
+    "unknown field of a statement": changed(Extra="x"),
+    "effect": changed(Effect="allow"),
+    "no effect": changed(Effect=None),
+    "action": changed(Action="s3:GetObjekt"),
+    "action of another service": changed(Action="ec2:*"),
+    "no action": changed(Action=None),
+    "two kinds of action": changed(NotAction="s3:PutObject"),
+    "action that is a number": changed(Action=[1]),
+    "action of no resource": changed(Action="s3:ListBucket"),
+    "resource of no action": changed(Resource="arn:aws:s3:::buk"),
+    "resource": changed(Resource="buk/*"),
+    "resource of another bucket": changed(Resource="arn:aws:s3:::other/*"),
+    "no resource": changed(Resource=None),
+    "principal": changed(Principal={"AWS": "alice"}),
+    "principal that is a user": changed(Principal={"AWS": "arn:aws:iam::111111111111:user/a"}),
+    "principal that is a service": changed(Principal={"Service": "s3.amazonaws.com"}),
+    "no principal": changed(Principal=None),
+    "variable": changed(Resource="arn:aws:s3:::buk/${aws:username}/*"),
+    "condition": changed(Condition="x"),
+    "condition key": changed(Condition={"StringEquals": {"aws:PrincipalTag/team": "x"}}),
+    "condition operator": changed(Condition={"StringIs": {"s3:prefix": "x"}}),
+    "set operator": changed(Condition={"ForSomeValues:StringEquals": {"s3:prefix": "x"}}),
+    "tag without a key": changed(Condition={"StringEquals": {"s3:ExistingObjectTag/": "x"}}),
+    "operator of another kind": changed(Condition={"NumericEquals": {"s3:prefix": "1"}}),
+    "address": changed(Condition={"IpAddress": {"aws:SourceIp": "10.0.0.0/99"}}),
+    "number": changed(Condition={"NumericEquals": {"s3:max-keys": "nan"}}),
+    "date": changed(Condition={"DateLessThan": {"aws:CurrentTime": "soon"}}),
+    "no value": changed(Condition={"StringEquals": {"s3:prefix": []}}),
+    "wildcards without end": changed(Resource=[f"arn:aws:s3:::buk/?{n}*" for n in range(101)]),
+    "null of nothing": changed(Condition={"Null": {"s3:prefix": "x"}}),
+}
+
+
+@pytest.mark.parametrize("name", BAD)
+def test_what_cannot_be_evaluated_is_no_policy(name: str) -> None:
+    """Never stored and ignored (s3.md 1.3, 11)."""
+    assert refusal(parse_bucket_policy, BAD[name], "buk").code == "MalformedPolicy"
+
+
+def test_size_and_good_forms() -> None:
+    """20 KiB; one statement need not stand in a list; variables mean nothing in the old version."""
+    big = policy_of(STATEMENT, Id="x" * POLICY_BYTES_MAX)
+    assert refusal(parse_bucket_policy, big, "buk").code == "PolicyTooLarge"
+    alone = json.dumps({"Statement": STATEMENT | {"Resource": "arn:aws:s3:::buk/${x}"}})
+    assert parse_bucket_policy(f"\n {alone}".encode(), "buk").is_public
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_public"),
+    [
+        ({}, True),
+        ({"IpAddress": {"aws:SourceIp": "10.1.0.0/16"}}, False),
+        ({"IpAddress": {"aws:SourceIp": ["10.1.0.0/16", "0.0.0.0/1"]}}, True),
+        ({"NotIpAddress": {"aws:SourceIp": "10.1.0.0/16"}}, True),
+        ({"StringEquals": {"aws:PrincipalAccount": "111111111111"}}, False),
+        ({"StringLike": {"aws:PrincipalAccount": "1*"}}, True),
+        ({"StringEqualsIfExists": {"aws:PrincipalAccount": "111111111111"}}, True),
+        ({"StringLike": {"aws:Referer": "https://example.org/*"}}, True),
+    ],
+)
+def test_the_meaning_of_public(condition: dict[str, Any], is_public: bool) -> None:
+    """Everybody, unless a fixed value leaves few (UG: access-control-block-public-access)."""
+    data = policy_of(STATEMENT | ({"Condition": condition} if condition else {}))
+    assert parse_bucket_policy(data, "buk").is_public is is_public
+    denied = policy_of(STATEMENT | {"Effect": "Deny"})
+    assert not parse_bucket_policy(denied, "buk").is_public
+
+
+@pytest.mark.parametrize(
+    ("operator", "wanted", "met_by"),
+    [
+        ("ForAllValues:StringEquals", ["a", "b"], ["", "a", "a b"]),
+        ("ForAnyValue:StringEquals", ["a", "b"], ["a", "a b", "a c"]),
+        ("ForAllValues:StringNotEquals", ["a", "b"], ["", "c"]),
+        ("ForAnyValue:StringNotEquals", ["a", "b"], ["a c", "c"]),
+        ("ForAnyValue:StringEqualsIfExists", ["a"], ["", "a", "a b", "a c"]),
+    ],
+)
+def test_set_operators(operator: str, wanted: list[str], met_by: list[str]) -> None:
+    """All or any of the request's values; an absent key is a set of none (IAM: multivalued context keys)."""
+    (condition,) = parse_conditions({operator: {"s3:RequestObjectTagKeys": wanted}})
+    met = [
+        keys
+        for keys in ("", "a", "a b", "a c", "c")
+        if condition.holds({TAG_KEYS: SEPARATOR.join(keys.split())} if keys else {})
+    ]
+    assert met == met_by
+
+
+# --- actions --------------------------------------------------------------------------------------
+@pytest.mark.parametrize("kind", REQUESTS, ids=lambda kind: kind.__name__)
+def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> None:
+    """A route without an action could not be granted, or denied."""
+    method, target, headers, *_ = REQUESTS[kind]
+    wants = wants_of(find_operation(method, target, headers))
+    assert {want.action for want in wants} <= ACTIONS.keys()
+    assert wants or kind.__name__ in ("ListBuckets", "CreateBucket", "DeleteObjects")
+
+
+# --- who may --------------------------------------------------------------------------------------
+GET, PUT = Want("s3:getobject", "buk", "k"), Want("s3:putobject", "buk", "k")
+LIST, SET_POLICY = Want("s3:listbucket", "buk"), Want("s3:putbucketpolicy", "buk")
+RULES = BucketRules(
+    name="buk", owner=ROOT, policy=None, ownership=Ownership.ENFORCED, block=BLOCKED, acl=""
+)
+WITH_ACLS = RULES._replace(ownership=Ownership.WRITER, block=OPEN)
+
+
+def allowed(rules: BucketRules, *wants: Want, record: Any = None) -> dict[str, str]:
+    """By name of the caller, which of ``wants`` it may: one digit each."""
+    people = {"owner": ROOT, "alice": ALICE, "nobody": NOBODY}
+    return {
+        name: "".join(
+            "01"[may(asker(account, ROOT_ID), rules, want, {}, record if want.key else None)]
+            for want in wants
+        )
+        for name, account in people.items()
+    }
+
+
+def test_without_settings_only_the_owner_may() -> None:
+    """Between accounts nothing unless policy or ACL says so (s3.md 1.3)."""
+    assert allowed(RULES, GET, PUT, LIST) == {"owner": "111", "alice": "000", "nobody": "000"}
+
+
+def test_a_policy_denies_the_owner_everything_but_the_policy() -> None:
+    """Deny beats allow, and the way out of a mistake stays open (s3.md 1.3)."""
+    everything = {"Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::buk*"]}
+    policy = parse_bucket_policy(
+        policy_of({"Effect": "Deny", **everything}, {"Effect": "Allow", **everything}), "buk"
+    )
+    rules = RULES._replace(policy=policy, block=OPEN)
+    assert allowed(rules, GET, SET_POLICY) == {"owner": "01", "alice": "00", "nobody": "00"}
+
+
+def test_a_policy_grants_to_an_account_by_each_of_its_names() -> None:
+    """Canonical id, number, resource name."""
+    number = account_number(ALICE)
+    for principal in (
+        {"CanonicalUser": ALICE},
+        {"AWS": number},
+        {"AWS": f"arn:aws:iam::{number}:root"},
+    ):
+        policy = parse_bucket_policy(changed(Principal=principal), "buk")
+        rules = RULES._replace(policy=policy)
+        assert allowed(rules, GET, PUT) == {"owner": "11", "alice": "10", "nobody": "00"}
+
+
+def test_restricted_buckets_are_for_their_owner() -> None:
+    """RestrictPublicBuckets: a public policy counts for the owner's account alone."""
+    rules = RULES._replace(policy=parse_bucket_policy(policy_of(STATEMENT), "buk"))
+    assert allowed(rules, GET) == {"owner": "1", "alice": "0", "nobody": "0"}
+    assert allowed(rules._replace(block=OPEN), GET) == {"owner": "1", "alice": "1", "nobody": "1"}
+
+
+@pytest.mark.parametrize(
+    ("acl", "alice", "nobody"),
+    [
+        ("", "000", "000"),
+        ("public-read", "001", "001"),
+        ("public-read-write", "011", "011"),
+        ("authenticated-read", "001", "000"),
+    ],
+)
+def test_acls_of_buckets(acl: str, alice: str, nobody: str) -> None:
+    """READ lists, WRITE puts; neither opens an object (UG: acl-overview)."""
+    expected = {"owner": "111", "alice": alice, "nobody": nobody}
+    assert allowed(WITH_ACLS._replace(acl=acl), GET, PUT, LIST) == expected
+    ignored = PublicAccessBlock(False, True, False, False)
+    for rules in (WITH_ACLS._replace(block=ignored), RULES):
+        assert allowed(rules._replace(acl=acl), PUT, LIST)["nobody"] == "00"
+
+
+def test_acls_of_objects() -> None:
+    """The writer owns an object where ACLs count; its ACL says who else may, also of the bucket's owner."""
+    acl = Want("s3:putobjectacl", "buk", "k")
+    cases = {
+        ("", ""): "11 00 00",
+        ("public-read", ""): "11 10 10",
+        ("private", ALICE): "00 11 00",
+        ("bucket-owner-read", ALICE): "10 11 00",
+        ("bucket-owner-full-control", ALICE): "11 11 00",
+        ("private", ROOT_ACCOUNT): "11 00 00",
+    }
+    for (name, owner), expected in cases.items():
+        record = replace(object_record(), acl=name, owner=AccountId(owner))
+        assert " ".join(allowed(WITH_ACLS, GET, acl, record=record).values()) == expected, name
+        assert allowed(RULES, GET, acl, record=record) == {
+            "owner": "11",
+            "alice": "00",
+            "nobody": "00",
+        }
+
+
+def test_a_policy_does_not_open_what_others_own() -> None:
+    """It speaks of the owner's objects alone; a denial counts for all (UG: access-policy-language-overview)."""
+    theirs = replace(object_record(), acl="private", owner=ALICE)
+    open_policy = parse_bucket_policy(policy_of(STATEMENT), "buk")
+    closed = parse_bucket_policy(policy_of(STATEMENT | {"Effect": "Deny"}), "buk")
+    read = {
+        name: allowed(WITH_ACLS._replace(policy=policy), GET, record=theirs)
+        for name, policy in (("open", open_policy), ("closed", closed))
+    }
+    assert read["open"] == {"owner": "0", "alice": "1", "nobody": "0"}
+    assert set(read["closed"].values()) == {"0"}
+
+
+@pytest.mark.parametrize(
+    ("rules", "account", "asked", "stored"),
+    [
+        (RULES, ROOT, "", ""),
+        (RULES, ALICE, "bucket-owner-full-control", ""),
+        (RULES, ROOT, "public-read", "AccessControlListNotSupported"),
+        (WITH_ACLS, ROOT, "private", ""),
+        (WITH_ACLS, ROOT, "public-read", "public-read"),
+        (WITH_ACLS, ALICE, "", "private"),
+        (WITH_ACLS, ALICE, "bucket-owner-full-control", "bucket-owner-full-control"),
+        (WITH_ACLS._replace(ownership=Ownership.PREFERRED), ALICE, "bucket-owner-full-control", ""),
+        (WITH_ACLS._replace(block=BLOCKED), ROOT, "public-read", "AccessDenied"),
+    ],
+)
+def test_what_an_object_is_stored_with(
+    rules: BucketRules, account: AccountId, asked: str, stored: str
+) -> None:
+    """An ACL is kept, means nothing, or is refused: never dropped (s3.md 1.3)."""
+    who = asker(account, ROOT_ID)
+    if stored[:1].isupper():
+        with pytest.raises(NotAllowed) as refused:
+            stored_acl(who, rules, asked)
+        assert isinstance(refused.value.answer, S3Error)
+        assert refused.value.answer.code == stored
+    else:
+        assert stored_acl(who, rules, asked) == stored

@@ -1,0 +1,84 @@
+"""What a CreateBucket asks for besides a name (s3.md 1.1.2, 1.3)."""
+
+from __future__ import annotations
+
+import pytest
+
+from sos.catalog.schema.model import BucketSetting
+from sos.s3.documents.create_bucket import (
+    BucketConfiguration,
+    check_location,
+    first_settings,
+    parse_create_bucket,
+)
+from sos.s3.protocol.xml import NAMESPACE
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.requests import refusal
+
+
+def test_create_bucket_document() -> None:
+    """1.1.2: an empty body, an empty constraint, a constraint, tags; what makes another kind of bucket is refused."""
+    root = "CreateBucketConfiguration"
+    assert parse_create_bucket(b"") == BucketConfiguration()
+    assert parse_create_bucket(f"<{root}/>".encode()) == BucketConfiguration()
+    body = f'<{root} xmlns="{NAMESPACE}"><LocationConstraint>EU</LocationConstraint></{root}>'
+    assert parse_create_bucket(body.encode()).constraint == "EU"
+    empty = f"<{root}><LocationConstraint/></{root}>"
+    assert parse_create_bucket(empty.encode()).constraint == ""
+    tags = f"<{root}><Tags><Tag><Key>a</Key><Value>b</Value></Tag></Tags></{root}>"
+    assert parse_create_bucket(tags.encode()).tags == (("a", "b"),)
+    assert refusal(parse_create_bucket, b"<Other/>").code == "MalformedXML"
+    assert refusal(parse_create_bucket, b"junk").code == "MalformedXML"
+    for name in ("Location", "Bucket"):
+        assert refusal(parse_create_bucket, f"<{root}><{name}/></{root}>".encode()).status == 501
+
+
+@pytest.mark.parametrize(
+    ("constraint", "region", "code"),
+    [
+        (None, "us-east-1", ""),
+        ("", "us-east-1", ""),
+        ("us-east-1", "us-east-1", "InvalidLocationConstraint"),
+        ("eu-west-1", "us-east-1", "InvalidLocationConstraint"),
+        ("eu-west-1", "eu-west-1", ""),
+        ("EU", "eu-west-1", ""),
+        (None, "eu-west-1", "IllegalLocationConstraintException"),
+        ("us-east-1", "eu-west-1", "IllegalLocationConstraintException"),
+    ],
+)
+def test_location_constraints(constraint: str | None, region: str, code: str) -> None:
+    """1.1.2, row by row."""
+    if code:
+        error = refusal(check_location, constraint, S3Settings(region=region))
+        assert (error.status, error.code) == (400, code)
+    else:
+        check_location(constraint, S3Settings(region=region))
+
+
+@pytest.mark.parametrize(
+    ("acl", "ownership", "is_open", "expected"),
+    [
+        ("", "", False, []),
+        ("private", "BucketOwnerEnforced", False, []),
+        ("public-read", "", False, "InvalidBucketAclWithBlockPublicAccessError"),
+        ("public-read", "ObjectWriter", False, "InvalidBucketAclWithBlockPublicAccessError"),
+        ("public-read", "BucketOwnerEnforced", False, "InvalidBucketAclWithObjectOwnership"),
+        ("READ=someone,", "", False, "InvalidBucketAclWithObjectOwnership"),
+        ("READ=someone,", "ObjectWriter", False, [BucketSetting.OWNERSHIP, BucketSetting.ACL]),
+        ("", "ObjectWriter", False, [BucketSetting.OWNERSHIP]),
+        ("", "", True, [BucketSetting.OWNERSHIP, BucketSetting.PUBLIC_ACCESS_BLOCK]),
+        (
+            *("public-read", "", True),
+            [BucketSetting.OWNERSHIP, BucketSetting.PUBLIC_ACCESS_BLOCK, BucketSetting.ACL],
+        ),
+    ],
+)
+def test_what_a_new_bucket_begins_with(
+    acl: str, ownership: str, is_open: bool, expected: str | list[BucketSetting]
+) -> None:
+    """Enforced and blocked, as AWS has it since 2023; ``s3.new_bucket_acl = open``: as before."""
+    if isinstance(expected, str):
+        assert refusal(first_settings, acl, ownership, is_open=is_open).code == expected
+    else:
+        found = first_settings(acl, ownership, is_open=is_open)
+        assert [setting for setting, _ in found] == expected

@@ -1,0 +1,536 @@
+"""One client's connection without a socket: its deadlines, and the bytes of its bodies."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import gc
+import gzip
+import socket
+import ssl
+from concurrent.futures import Executor
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+from unittest.mock import create_autospec
+
+import pytest
+import uvloop
+
+from sos.base.clock import ManualClock, ManualIds
+from sos.base.limits import HEADERS_S_MAX, KIB, MIB
+from sos.base.telemetry import Metrics
+from sos.catalog.schema.model import ChecksumAlgorithm
+from sos.net.tls import tls_context
+from sos.s3.app import S3App
+from sos.s3.auth.sigv4 import Payload, PayloadMode
+from sos.s3.exchange import Exchange
+from sos.s3.http.connection import Connection
+from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead
+from sos.s3.http.request_body import BodyIdle, RequestBody
+from sos.s3.http.server import HttpServer
+from sos.s3.http.upload_admission import Intake
+from sos.s3.protocol.body import Upload
+from sos.s3.protocol.checksums import DigestPlan
+from sos.s3.routing.operations import BodyPlan
+from sos.s3.routing.target import S3Settings
+from tests.support.s3.tls import make_certificate
+
+
+class Handler:
+    """Reads each body as an upload does."""
+
+    def __init__(self) -> None:
+        self.bodies: asyncio.Queue[bytes] = asyncio.Queue()
+        self.refused: list[Exception] = []
+        self.connection = Connection(self, asyncio.get_running_loop(), lambda _: None)
+        transport = create_autospec(asyncio.Transport, instance=True)
+        transport.is_closing.return_value = False
+        self.transport = transport
+        self.connection.connection_made(transport)
+
+    async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
+        connection.note_admitted()
+        plan = BodyPlan(
+            payload=Payload(mode=PayloadMode.UNSIGNED, text=PayloadMode.UNSIGNED.value),
+            digests=DigestPlan(ChecksumAlgorithm.CRC32),
+            size_bytes=head.content_length,
+            bytes_max=MIB,
+            is_chunked=False,
+        )
+        exchange = cast(Exchange, SimpleNamespace(raw_body=body))
+        self.bodies.put_nowait(await Upload(exchange, plan, Intake(Executor())).read_whole())
+
+    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+        self.refused.append(error)
+
+
+def test_a_compressed_body_stays_as_it_is() -> None:
+    """P7: Content-Encoding is the object's, not the connection's (RFC 9110 8.4)."""
+    body = gzip.compress(bytes(1000))
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
+
+    async def received() -> bytes:
+        handler = Handler()
+        handler.connection.data_received(head % len(body) + body)
+        return await handler.bodies.get()
+
+    assert asyncio.run(received()) == body
+
+
+def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
+    """Scenario 44: it waited for one more byte, and was then called too slow."""
+    first = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def refused() -> list[Exception]:
+        handler = Handler()
+        handler.connection.data_received(first + b"GET / HTTP/1.1\r\nx: " + b"a" * HEAD_BYTES_MAX)
+        assert handler.connection.task is not None
+        await asyncio.wait_for(handler.connection.task, 5)
+        return handler.refused
+
+    (error,) = asyncio.run(refused())
+    assert "too large" in str(error)
+
+
+def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
+    """P18: before the request had its turn, all that the socket held was taken, megabytes for each of hundreds."""
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (MIB // 2)
+
+    async def scenario() -> None:
+        handler = Handler()
+        await asyncio.sleep(0)
+
+        handler.connection.data_received(head + bytes(MIB // 4))
+
+        handler.transport.pause_reading.assert_called_once()
+        await asyncio.sleep(0)
+        handler.transport.resume_reading.assert_called_once()
+        handler.connection.data_received(bytes(MIB // 4))
+        assert await handler.bodies.get() == bytes(MIB // 2)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("line", [b"POST /bucket", b"PUT /bucket/k"])
+def test_a_browsers_upload_is_not_read_ahead_while_its_origin_is_looked_up(line: bytes) -> None:
+    """Scenario 45: that waits for a barrier, and with TLS each took 174 KiB meanwhile that nobody counted."""
+    head = (
+        b" HTTP/1.1\r\nHost: h\r\nOrigin: http://a\r\nContent-Length: 8000000\r\n"
+        b"Content-Type: multipart/form-data; boundary=b\r\n\r\n"
+    )
+
+    async def scenario() -> None:
+        looking = asyncio.Event()
+
+        async def cors_headers(*_: object) -> None:
+            looking.set()
+            await asyncio.Event().wait()
+
+        cluster: Any = SimpleNamespace(cors_headers=cors_headers)
+        app = S3App(settings=S3Settings(), ids=ManualIds(), metrics=Metrics(), clock=ManualClock())
+        app.open(cluster, cluster, cors=cluster, forms=cluster)
+        client = Handler()
+        client.connection.handler = app
+        client.connection.data_received(line + head)
+        await asyncio.wait_for(looking.wait(), 5)
+
+        client.connection.data_received(bytes(16 * KIB))
+
+        client.transport.pause_reading.assert_called_once()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
+    """P18: further bytes buy no more of it."""
+
+    async def trickle() -> None:
+        handler = Handler()
+        connection = handler.connection
+        if is_awaited:
+            await asyncio.sleep(0)
+        connection.data_received(b"GET / HTTP/1.1\r\n")
+        await asyncio.sleep(0)
+        due = connection.loop.time() + HEADERS_S_MAX
+
+        connection.data_received(b"Host: h\r\n")
+
+        assert connection.deadline is not None
+        assert connection.deadline <= due
+        connection.on_deadline(due)
+        assert [type(error) for error in handler.refused] == [BodyIdle]
+
+    asyncio.run(trickle())
+
+
+def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
+    """P18: with bytes to send a transport waits for ever, and the client would keep its place."""
+
+    async def scenario() -> None:
+        loop, handler = asyncio.get_running_loop(), Handler()
+        lost: asyncio.Future[Connection] = loop.create_future()
+        connection = Connection(handler, loop, lost.set_result)
+        ours, theirs = socket.socketpair()
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        with theirs:
+            await loop.connect_accepted_socket(lambda: connection, ours)
+            connection.write(bytes(60_000))
+            connection.start_draining()
+            theirs.shutdown(socket.SHUT_WR)
+            assert connection.task is not None
+            await connection.task
+
+            assert connection.deadline is not None
+            connection.on_deadline(connection.deadline)
+
+            await asyncio.wait_for(lost, 5.0)
+
+    uvloop.run(scenario())
+
+
+def test_connections_that_rest_give_way_while_memory_is_short(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Scenario 45: with TLS each keeps the buffers of its largest body, and a pool of 200 shut newcomers out for minutes."""
+    monkeypatch.setattr("sos.s3.http.server._CLIENTS_MIN", 1)
+    head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n"
+
+    async def scenario() -> None:
+        handler, is_short = Handler(), False
+        server = HttpServer(handler, is_memory_short=lambda: is_short)
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = listener.getsockname()
+        await server.listen(listener)
+        clients = [await asyncio.open_connection(*address) for _ in range(3)]
+        *resting, (_, busy) = clients
+        busy.write(head + b"ab" + head + b"c")
+        assert await handler.bodies.get() == b"ab"
+
+        is_short = True
+
+        async with asyncio.timeout(20):
+            assert [await reader.read() for reader, _ in resting] == [b""] * 2
+            busy.write(b"d")
+            assert await handler.bodies.get() == b"cd"
+        for _, writer in clients:
+            writer.close()
+        await server.close()
+
+    asyncio.run(scenario())
+
+
+class Tls:
+    """A certificate, and what a client needs to trust it."""
+
+    def __init__(self, directory: Path) -> None:
+        certificate, key = map(str, make_certificate(directory))
+        self._context = tls_context(certificate, key)
+        self.trust = ssl.create_default_context(cafile=certificate)
+
+    async def serve(self, *, bytes_max: int) -> tuple[Handler, HttpServer, socket.socket]:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=bytes_max)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, self._context)
+        return handler, server, listener
+
+
+@pytest.fixture
+def tls(tmp_path: Path) -> Tls:
+    return Tls(tmp_path)
+
+
+def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tls) -> None:
+    """Scenario 45: 1,500 that had cost little each began an upload in one moment, and had the gateway killed."""
+
+    async def scenario() -> None:
+        handler, server, listener = await tls.serve(bytes_max=2 * 128 * KIB)
+        clients = []
+        for _ in range(2):
+            clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust))
+            clients[-1][1].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\naPUT /")
+            await asyncio.wait_for(handler.bodies.get(), 10)
+
+        clients.append(await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust))
+
+        assert await asyncio.wait_for(clients[-1][0].read(12), 10) == b"HTTP/1.1 503"
+        assert len(server.connections()) == 2
+        for _, writer in clients:
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> None:
+    """Scenario 45: each was cut off by the next before it had asked, and of 300 only the last four were served."""
+    upload = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def scenario() -> None:
+        handler, server, listener = await tls.serve(bytes_max=5 * 128 * KIB)
+        connect = partial(asyncio.open_connection, *listener.getsockname(), ssl=tls.trust)
+        clients = []
+        async with asyncio.timeout(10):
+            for _ in range(4):
+                clients.append((await connect())[1])
+                clients[-1].write(upload + b"PUT /")  # so it does not rest
+                await handler.bodies.get()
+            _, first = await connect()
+
+            told, second = await connect()
+
+            assert await told.read(12) == b"HTTP/1.1 503"
+            first.write(upload)
+            assert await handler.bodies.get() == b"a"
+        for writer in (*clients, first, second):
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
+    """Scenario 44: 512 sockets that said nothing kept every client out of a node with 256 MiB."""
+
+    async def scenario() -> None:
+        handler, server, listener = await tls.serve(bytes_max=128 * KIB)
+        late_reader, late = await asyncio.open_connection(*listener.getsockname())
+        _, client = await asyncio.open_connection(*listener.getsockname(), ssl=tls.trust)
+        client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+        assert await asyncio.wait_for(handler.bodies.get(), 5) == b"a"
+
+        await late.start_tls(tls.trust, server_hostname="127.0.0.1")
+        assert await asyncio.wait_for(late_reader.read(12), 5) == b"HTTP/1.1 503"
+        for writer in (late, client):
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+@pytest.mark.parametrize("short_of", ["descriptors", "memory"])
+def test_unfinished_handshakes_give_way_to_newcomers(
+    tls: Tls, monkeypatch: pytest.MonkeyPatch, short_of: str
+) -> None:
+    """Scenario 44: sockets that said nothing took all of either, and came back as soon as their 10 s were over."""
+    if short_of == "descriptors":
+        monkeypatch.setattr("sos.s3.http.server._CLIENTS_MAX", 16)
+
+    async def scenario() -> None:
+        handler, server, listener = await tls.serve(
+            bytes_max=800 * KIB if short_of == "memory" else 100 * MIB
+        )
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        async with asyncio.timeout(5):
+            silent = [await connect() for _ in range(16)]
+
+            _, client = await connect(ssl=tls.trust)
+
+            client.write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+            assert await handler.bodies.get() == b"a"
+            assert await silent[0][0].read() == b""
+            assert not silent[1][0].at_eof()
+        for writer in (client, *(writer for _, writer in silent)):
+            writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
+    """Scenario 45: they were no more than the places of connections, and of 1,500 honest clients half were cut off."""
+
+    async def scenario() -> None:
+        handler, server, listener = await tls.serve(bytes_max=16 * 128 * KIB)
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        crowd = [(await connect())[1] for _ in range(39)]
+        try:
+            async with asyncio.timeout(5):
+                crowd.append((await connect(ssl=tls.trust))[1])  # so all before it are accepted
+
+                await crowd[0].start_tls(tls.trust, server_hostname="127.0.0.1")
+
+                crowd[0].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+                assert await handler.bodies.get() == b"a"
+        finally:
+            for writer in crowd:
+                writer.transport.abort()
+            await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Scenario 44: 2,000 that stalled in a form held more than they counted, and kept every newcomer out."""
+    request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+
+    async def scenario() -> None:
+        handler, is_short = Handler(), False
+        server = HttpServer(handler, is_memory_short=lambda: is_short, tls_bytes_max=512 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener)
+        connect = partial(asyncio.open_connection, *listener.getsockname())
+        clients = [await connect() for _ in range(20)]
+        for _, stranger in clients[:-1]:
+            stranger.write(b"GET /")  # so it does not rest
+        try:
+            async with asyncio.timeout(5):
+                clients[-1][1].write(request)
+                await handler.bodies.get()
+                is_short = True
+
+                clients.append(await connect())
+
+                clients[-1][1].write(request)
+                assert await handler.bodies.get() == b"a"
+                assert await clients[0][0].read() == b""
+                # Also when nobody comes.
+                monkeypatch.setattr("sos.s3.http.unauthenticated._STALLED_S", 0.0)
+                assert await clients[1][0].read() == b""
+        finally:
+            for _, writer in clients:
+                writer.transport.abort()
+            await server.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("sent_bytes", "left"), [(0, 40), (100, 40), (22 * KIB, 16)])
+def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
+    """Scenario 44: 6,000 with half a head each left no memory for any newcomer; but a crowd that asks little has room."""
+
+    async def scenario() -> None:
+        handler = Handler()
+        server = HttpServer(handler, tls_bytes_max=16 * 32 * KIB)
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener)
+        clients = [await asyncio.open_connection(*listener.getsockname()) for _ in range(41)]
+        request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
+        clients[-1][1].write(request)
+        await asyncio.wait_for(handler.bodies.get(), 5)
+
+        for stranger in server.connections():
+            stranger.data_received(b"GET /".ljust(sent_bytes, b"a")[:sent_bytes])
+
+        assert len(server.connections()) == left + 1
+        if left < 40:
+            assert await asyncio.wait_for(clients[0][0].read(), 5) == b""
+        for _, writer in clients:
+            writer.transport.abort()
+        await server.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_handshake_is_small(tmp_path: Path) -> None:
+    """Scenario 45: TLS waits for a first message of 128 KiB, and 500 of them took all memory of a node with 256 MiB."""
+    tls = tls_context(*map(str, make_certificate(tmp_path)))
+    record = b"\x16\x03\x01\x40\x00"  # RFC 8446, 5.1: 16 KiB of a handshake
+
+    async def scenario() -> None:
+        server = HttpServer(Handler())
+        listener = socket.create_server(("127.0.0.1", 0))
+        await server.listen(listener, tls)
+        reader, writer = await asyncio.open_connection(*listener.getsockname())
+
+        writer.write(record + b"\x01\x01\xff\x00".ljust(16 * KIB, b"\0"))
+
+        assert await asyncio.wait_for(reader.read(), 5) == b""
+        writer.transport.abort()
+        await server.close()
+
+    uvloop.run(scenario())
+
+
+def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path) -> None:
+    """Scenario 44: the loop told of an exception that nobody had retrieved."""
+    tls = tls_context(*map(str, make_certificate(tmp_path)))
+    told: list[object] = []
+
+    async def scenario() -> None:
+        asyncio.get_running_loop().set_exception_handler(lambda _, what: told.append(what))
+        handler = Handler()  # kept: the loop would tell of its task, were that collected
+        for turns in range(8):
+            server = HttpServer(handler)
+            listener = socket.create_server(("127.0.0.1", 0))
+            await server.listen(listener, tls)
+            socket.create_connection(listener.getsockname()).close()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            await server.close()
+
+    uvloop.run(scenario())
+    gc.collect()
+    assert not told
+
+
+def test_the_watch_over_deadlines_outlives_an_error() -> None:
+    """One failed look at the memory ended it, and no silent client was ever sent away again."""
+
+    async def scenario() -> None:
+        errors, asked_again = [MemoryError()], asyncio.Event()
+
+        def is_memory_short() -> bool:
+            if errors:
+                raise errors.pop()
+            asked_again.set()
+            return False
+
+        server = HttpServer(Handler(), is_memory_short=is_memory_short)
+        await server.listen(socket.create_server(("127.0.0.1", 0)))
+
+        await asyncio.wait_for(asked_again.wait(), 10)
+        await server.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("error", [MemoryError(), OSError(errno.ENOMEM, "Cannot allocate memory")])
+def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
+    """Scenario 45: after one failed look at the memory nobody was accepted again, and the node stayed ready."""
+
+    async def scenario() -> None:
+        handler, errors = Handler(), [error]
+
+        def is_memory_short() -> bool:
+            if errors:
+                raise errors.pop()
+            return False
+
+        server = HttpServer(handler, is_memory_short=is_memory_short)
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = listener.getsockname()
+        await server.listen(listener)
+
+        with socket.create_connection(address), socket.create_connection(address) as second:
+            second.sendall(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\nab")
+            try:
+                assert await asyncio.wait_for(handler.bodies.get(), 10) == b"ab"
+            finally:
+                await server.close(0)
+
+    uvloop.run(scenario())
+
+
+def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
+    """With TLS that is all that shows of a download to a slow client, which was cut off."""
+
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        connection = Connection(Handler(), loop, lambda _: None)
+        ours, theirs = socket.socketpair()
+        with theirs:
+            await loop.connect_accepted_socket(lambda: connection, ours)
+            connection.write(b"the end")
+
+            assert not connection.is_resting(loop.time() + 10)
+            assert theirs.recv(100) == b"the end"
+            assert connection.is_resting(loop.time() + 10)
+            connection.abort()
+            assert connection.task is not None
+            await connection.task
+
+    asyncio.run(scenario())

@@ -1,0 +1,403 @@
+"""What a node unlinks by itself: forgotten blobs after a while, orphans below the floor, and nothing else."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.base.errors import Unavailable
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.quarantine import BadCopy
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.results import ForgottenBlob
+from sos.service.catalog_client import CatalogAccess
+from sos.workers.gc import Upkeep
+from tests.support.samples.members import addresses_of
+
+N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
+
+
+def blob(index: int, number: int = 0) -> BlobId:
+    return BlobId(index.to_bytes(8, "big") + number.to_bytes(8, "big"))
+
+
+@dataclass
+class FakeCatalog:
+    """A view whose rows the test sets."""
+
+    named: set[BlobId] = field(default_factory=set)
+    forgotten_rows: list[ForgottenBlob] = field(default_factory=list)
+    holders: tuple[NodeId, ...] = ()
+    floor: int = 0
+    has_leader: bool = True
+    link: SimpleNamespace = field(
+        default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2, node=N1))
+    )
+
+    def peek(self, query: Callable[[Any], Any]) -> Any:
+        return query(self)
+
+    async def read(self, query: Callable[[Any], Any]) -> Any:
+        if not self.has_leader:
+            raise Unavailable("no leader")
+        return query(self)
+
+    def blob_file(self, name: BlobId) -> object | None:
+        return (
+            SimpleNamespace(blob=name, size_bytes=1, holders=self.holders)
+            if name in self.named
+            else None
+        )
+
+    @property
+    def applied_index(self) -> int:
+        return max((row.index for row in self.forgotten_rows), default=0)
+
+    def sweep_floor(self) -> int:
+        return self.floor
+
+    def forgotten(self, after: ForgottenBlob | None, limit: int) -> list[ForgottenBlob]:
+        rows = [row for row in self.forgotten_rows if after is None or row > after]
+        return rows[:limit]
+
+
+@dataclass
+class FakeFiles:
+    """A directory in memory."""
+
+    here: set[BlobId] = field(default_factory=set)
+    pinned: set[BlobId] = field(default_factory=set)
+    unnamed: set[BlobId] = field(default_factory=set)
+    bad: list[BadCopy] = field(default_factory=list)
+    scans: int = 0
+    too_large: set[BlobId] = field(default_factory=set)  # for the room that is left
+
+    async def repairable(self, sizes: dict[BlobId, int]) -> list[BlobId]:
+        return [name for name in sizes if name not in self.too_large]
+
+    async def bad_copies(self) -> list[BadCopy]:
+        return list(self.bad)
+
+    async def absent(self, names: list[BlobId]) -> list[BlobId]:
+        return [name for name in names if name not in self.here]
+
+    async def remove_bad(self, copies: list[BadCopy]) -> None:
+        self.bad = [copy for copy in self.bad if copy not in copies]
+
+    async def drop(self, name: BlobId) -> bool:
+        if name in self.pinned:
+            return False
+        self.here.discard(name)
+        return True
+
+    async def begun(self) -> list[BlobId]:
+        return sorted(self.unnamed)
+
+    async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
+        self.unnamed.intersection_update(but)
+        return 0
+
+    async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
+        self.scans += after is None
+        return sorted(b for b in self.here if after is None or b > after)[:limit]
+
+
+async def _nothing() -> None:
+    """No copies of the catalog here."""
+
+
+class Bed:
+    def __init__(self) -> None:
+        self.catalog, self.files, self.clock = FakeCatalog(), FakeFiles(), ManualClock()
+        self.has_only_copy = False
+        self.upkeep = Upkeep(
+            access=cast(CatalogAccess, self.catalog),
+            members=addresses_of(N1, N2, N3),
+            files=cast(BlobFiles, self.files),
+            clock=self.clock,
+            unlink_delay_s=10.0,
+            sweep_period_s=60.0,
+            remove_unread=_nothing,
+            has_only_copy=lambda: self.has_only_copy,
+        )
+
+    async def run_until(self, turns: asyncio.Semaphore, count: int) -> None:
+        """Its loops, until they have released ``turns`` so often."""
+        task = asyncio.ensure_future(self.upkeep.run())
+        for _ in range(count):
+            await asyncio.wait_for(turns.acquire(), 10)
+        task.cancel()
+
+    def unlink(self) -> None:
+        asyncio.run(self.upkeep.unlink_forgotten())
+
+    def sweep(self) -> None:
+        """It finds orphans, and after the delay they go."""
+        asyncio.run(self.upkeep.sweep())
+        self.clock.advance(10.1)
+        asyncio.run(self.upkeep.sweep())
+
+
+def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
+    """Design 9: unlinked no sooner than 10 s after this node applied that."""
+    bed = Bed()
+    bed.files.here = {blob(5)}
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
+    bed.unlink()
+    bed.clock.advance(9.9)
+    bed.unlink()
+    assert bed.files.here == {blob(5)}
+
+    bed.clock.advance(0.2)
+    bed.unlink()
+
+    assert bed.files.here == set()
+    assert bed.upkeep.unlinked == 1
+
+
+@pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
+def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+    """Scenario 45: nobody watches its task, and without it no delete would free any space."""
+    bed, turns = Bed(), asyncio.Semaphore(0)
+
+    async def short() -> None:
+        turns.release()
+        raise error
+
+    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
+    monkeypatch.setattr(bed.upkeep, "sweep", short)
+    asyncio.run(bed.run_until(turns, 2))
+
+
+def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P14: with millions of files it takes minutes."""
+    bed, turns = Bed(), asyncio.Semaphore(0)
+
+    async def unlink() -> None:
+        turns.release()
+
+    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
+    monkeypatch.setattr(bed.upkeep, "sweep", asyncio.Event().wait)
+    monkeypatch.setattr(bed.upkeep, "unlink_forgotten", unlink)
+    asyncio.run(bed.run_until(turns, 3))
+
+
+def test_each_forgotten_blob_has_its_own_delay() -> None:
+    """Design 9: what was forgotten later is unlinked later."""
+    bed = Bed()
+    bed.files.here = {blob(5), blob(6)}
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
+    bed.unlink()
+    bed.clock.advance(6)
+    bed.catalog.forgotten_rows.append(ForgottenBlob(index=12, blob=blob(6)))
+    bed.unlink()
+    bed.clock.advance(5)
+
+    bed.unlink()
+
+    assert bed.files.here == {blob(6)}
+
+
+def test_many_forgotten_blobs_share_their_delay() -> None:
+    """Scenario 38: each thousand waited 10 s of its own; clients that replaced more than 90 a second filled the disk."""
+    bed = Bed()
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=n, blob=blob(n)) for n in range(1, 3500)]
+    bed.files.here = {row.blob for row in bed.catalog.forgotten_rows[2000:]}  # as after a restart
+    bed.unlink()
+    bed.clock.advance(10.1)
+
+    bed.unlink()
+
+    assert bed.files.here == set()
+    assert bed.upkeep.unlinked == 1499
+
+
+def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> None:
+    """P14: those rows may be a million."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor = {blob(5), blob(6)}, 10
+    rows = [ForgottenBlob(index=9, blob=blob(5)), ForgottenBlob(index=10, blob=blob(6))]
+    bed.catalog.forgotten_rows = rows
+    bed.unlink()
+    bed.clock.advance(10.1)
+    bed.unlink()
+    assert bed.files.here == {blob(5)}
+
+    bed.sweep()
+
+    assert bed.files.here == set()
+
+
+def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
+    """protocols.md 4.6: unlink skips pinned blobs."""
+    bed = Bed()
+    bed.files.here = {blob(5), blob(6)}
+    bed.files.pinned = {blob(5)}
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=b) for b in (blob(5), blob(6))]
+    bed.unlink()
+    bed.clock.advance(11)
+    bed.unlink()
+    assert bed.files.here == {blob(5)}
+
+    bed.files.pinned.clear()
+    bed.clock.advance(11)
+    bed.unlink()
+
+    assert bed.files.here == set()
+
+
+def test_nothing_is_swept_beside_the_only_copy_of_some_writes() -> None:
+    """P1: the catalog in quarantine names these files."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor, bed.has_only_copy = {blob(5)}, 10, True
+    bed.sweep()
+    assert bed.files.here == {blob(5)}
+
+    bed.has_only_copy = False
+    bed.clock.advance(600.0)
+    bed.sweep()
+
+    assert bed.files.here == set()
+
+
+def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
+    """protocols.md 4.4; P13: a named one never, one that may still be named never."""
+    bed = Bed()
+    orphan, named, young = blob(5), blob(6), blob(10)
+    bed.files.here = {orphan, named, young}
+    bed.catalog.named = {named}
+    bed.catalog.floor = 10
+
+    bed.sweep()
+
+    assert bed.files.here == {named, young}
+    assert bed.upkeep.swept == 1
+
+
+def test_the_sweep_waits_for_readers_on_their_way() -> None:
+    """Design 9: an old blob that was replaced a moment ago looks like an orphan."""
+    bed = Bed()
+    bed.files.here, bed.catalog.floor = {blob(5)}, 10
+
+    for _ in range(2):
+        asyncio.run(bed.upkeep.sweep())
+        bed.clock.advance(9.9)
+
+    assert bed.files.here == {blob(5)}
+
+
+def test_the_sweep_goes_through_all_pages() -> None:
+    """P14: more orphans than a page holds."""
+    bed = Bed()
+    bed.files.here = {blob(index) for index in range(1, 2501)}
+    bed.catalog.named = {blob(7), blob(2400)}
+    bed.catalog.floor = 2450
+
+    bed.sweep()
+
+    kept = {blob(index) for index in range(2450, 2501)} | bed.catalog.named
+    assert bed.files.here == kept
+
+
+def test_no_sweep_without_a_higher_floor_or_before_its_time() -> None:
+    """A sweep lists every directory: it runs once for a floor, and not with each raise of it."""
+    bed = Bed()
+    bed.catalog.floor = 3
+    bed.sweep()
+    bed.clock.advance(10_000)
+    bed.sweep()
+    assert bed.files.scans == 1
+    bed.catalog.floor = 4
+    bed.sweep()
+    bed.catalog.floor = 5
+    bed.sweep()
+
+    assert bed.files.scans == 2
+
+
+def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
+    """P7: it may have the last sound block; what a leaving member holds counts for nothing (protocols.md 3.6)."""
+    bed = Bed()
+    forgotten, named, young = (BadCopy(blob(index), str(index)) for index in (5, 6, 10))
+    bed.files.bad = [young, named, forgotten]
+    bed.catalog.named, bed.files.here = {named.blob}, {named.blob}
+    bed.catalog.floor = 10
+
+    for holders in ((), (N2,), (N2, LEAVING)):
+        bed.catalog.holders = holders
+        bed.clock.advance(601)
+        asyncio.run(bed.upkeep.tidy_quarantine())
+        assert bed.files.bad == [young, named]
+
+    bed.catalog.holders = (N2, N3)
+    bed.clock.advance(601)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == [young]
+
+
+def test_a_bad_copy_stays_until_it_is_replaced() -> None:
+    """P7: of the two that are counted one may be dead, and one have another bad block. At the reserve, without it the blob
+    would be missing like any other, and wait for room."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == [copy]
+
+    bed.files.here = {copy.blob}
+    bed.clock.advance(601)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == []
+
+
+def test_a_bad_copy_gives_way_to_a_repair_that_does_not_fit_beside_it() -> None:
+    """Also above the reserve: else each would wait for the other for ever."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    bed.files.too_large = {copy.blob}
+
+    asyncio.run(bed.upkeep.tidy_quarantine())
+
+    assert bed.files.bad == []
+
+
+def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
+    """P7: the catalog still names this node as a holder if its gateway died before the report."""
+    bed = Bed()
+    copy = BadCopy(blob(6), "6")
+    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
+    bed.files.too_large = {copy.blob}  # so it does not stay for its repair
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == [copy]
+
+    bed.files.here = {copy.blob}
+    bed.clock.advance(601)
+    asyncio.run(bed.upkeep.tidy_quarantine())
+    assert bed.files.bad == []
+
+
+@pytest.mark.parametrize(
+    ("holders", "has_leader", "stays"),
+    [((N2, N3), True, False), ((N2, N3), False, True), ((LEAVING,), True, True)],
+    ids=["others have it", "they may be gone for good", "`sos recover` left them out"],
+)
+def test_a_begun_copy_stays_while_it_may_be_the_only_one(
+    holders: tuple[NodeId, ...], has_leader: bool, stays: bool
+) -> None:
+    bed = Bed()
+    bed.files.unnamed, bed.catalog.named = {blob(1), blob(2)}, {blob(1)}
+    bed.catalog.holders, bed.catalog.has_leader = holders, has_leader
+
+    with suppress(Unavailable):
+        asyncio.run(bed.upkeep.forget_begun())
+
+    assert (blob(1) in bed.files.unnamed) == stays
+    assert (blob(2) in bed.files.unnamed) != has_leader

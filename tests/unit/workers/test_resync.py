@@ -1,0 +1,732 @@
+"""The leader's comparison and the member's pulls: what is asked, what is reported, what is repeated."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from copy import deepcopy
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
+from typing import Any, cast
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from sos.base.clock import ManualClock, SystemClock, SystemIds
+from sos.base.errors import Corruption, DiskFull, Unavailable
+from sos.base.limits import (
+    MIB,
+    RESYNC_BATCH_BLOBS,
+    RESYNC_BUNDLE_BLOB_BYTES,
+    RESYNC_BUNDLE_BLOBS,
+    RESYNC_PARALLEL,
+)
+from sos.base.telemetry import Metrics
+from sos.blob.reader import BlobReader
+from sos.blob.rpc.batch_fetch import BundleReader, WantedBlob
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.server import split_ids
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.results import MemberCopies, OwedBlob
+from sos.link.protocol import NodeState
+from sos.service.catalog_client import CatalogAccess
+from sos.workers import resync as module
+from sos.workers import resync_pull as puller_module
+from sos.workers.rate_limit import Pace
+from sos.workers.resync import Resync
+from sos.workers.resync_pull import Puller, as_pieces
+from sos.workers.throttle import Courtesy
+from tests.support.samples.members import addresses_of
+
+N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
+SIZE = 20_000
+
+
+def blob(number: int) -> BlobId:
+    return BlobId(number.to_bytes(16, "big"))
+
+
+@dataclass
+class FakeCatalog:
+    """The catalog of the cluster: both gateways see it at once."""
+
+    rows: dict[BlobId, BlobRecord] = field(default_factory=dict)
+    owes: dict[BlobId, int] = field(default_factory=dict)
+    reports: list[tuple[list[BlobId], list[BlobId]]] = field(default_factory=list)
+    refuses_reports: bool = False
+    link: SimpleNamespace = field(default_factory=lambda: SimpleNamespace(state=NodeState(node=N2)))
+
+    def name(self, *numbers: int, holders: tuple[NodeId, ...] = (N1,), size: int = SIZE) -> None:
+        for number in numbers:
+            self.rows[blob(number)] = BlobRecord(
+                blob=blob(number),
+                size_bytes=size,
+                crc64=bytes(8),
+                reference_count=1,
+                inline=False,
+                holders=holders,
+            )
+            if N2 not in holders:
+                self.owes[blob(number)] = size
+
+    def is_owed(self, node: NodeId, name: BlobId) -> bool:
+        return node == N2 and name in self.owes
+
+    # the access of a gateway
+    def peek(self, query: Callable[[Any], Any]) -> Any:
+        return query(self)
+
+    async def read(self, query: Callable[[Any], Any]) -> Any:
+        return query(self)
+
+    # the view
+    def blob_file(self, name: BlobId) -> BlobRecord | None:
+        return self.rows.get(name)
+
+    def holders(self, name: BlobId) -> tuple[NodeId, ...]:
+        return self.rows[name].holders if name in self.rows else ()
+
+    def has_blob_file(self, name: BlobId) -> bool:
+        return name in self.rows
+
+    def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
+        return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
+
+    def last_blob(self) -> bytes:
+        return max(self.rows, default=b"")
+
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+        names = [name for name in sorted(self.owes) if name > after][:limit]
+        return [OwedBlob(blob=name, size_bytes=self.owes[name]) for name in names]
+
+    def counters(self) -> SimpleNamespace:
+        blob_bytes = sum(row.size_bytes for row in self.rows.values())
+        return SimpleNamespace(blob_count=len(self.rows), blob_bytes=blob_bytes)
+
+    def member_copies(self, node: NodeId) -> MemberCopies:
+        return MemberCopies(
+            node=node,
+            since_index=1,
+            report_sequence=0,
+            blobs_owed=len(self.owes),
+            bytes_owed=sum(self.owes.values()),
+        )
+
+    # the link of the member
+    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
+        if self.refuses_reports:
+            raise Unavailable("no leader")
+        self.reports.append((list(gained), list(lost)))
+        for name in gained:
+            row = self.rows[name]
+            self.rows[name] = replace(row, holders=tuple(sorted({*row.holders, N2})))
+            self.owes.pop(name, None)
+        for name in lost:
+            row = self.rows[name]
+            self.rows[name] = replace(row, holders=tuple(h for h in row.holders if h != N2))
+            self.owes[name] = row.size_bytes
+
+
+class LateView:
+    """The leader's own view of the catalog, which is brought up to date by barriers, and by a test that says so."""
+
+    def __init__(self, catalog: FakeCatalog) -> None:
+        self._catalog = catalog
+        self._shown = deepcopy(catalog)
+
+    def peek(self, query: Callable[[Any], Any]) -> Any:
+        return query(self._shown)
+
+    async def read(self, query: Callable[[Any], Any]) -> Any:
+        self.apply()
+        return query(self._shown)
+
+    def apply(self) -> None:
+        self._shown = deepcopy(self._catalog)
+
+
+@dataclass
+class FakeBundles:
+    """What holders give together: nothing, as older ones do, unless a test says so."""
+
+    disk: FakeDisk
+    gives: frozenset[BlobId] = frozenset()
+    asked: list[list[BlobId]] = field(default_factory=list)
+
+    def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
+        return tuple(holder for holder in holders if holder.node != N2)
+
+    async def nowhere(self, *_: object) -> frozenset[BlobId]:
+        return frozenset()
+
+    async def pull(
+        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], **_: object
+    ) -> frozenset[BlobId]:
+        assert sources[0].node == N1
+        self.asked.append([one.blob_id for one in wanted])
+        copied = [b for b in self.asked[-1] if b in self.gives and b not in self.disk.here]
+        self.disk.pulled += copied
+        self.disk.here.update(copied)
+        return frozenset(copied)
+
+
+@dataclass
+class FakeDisk:
+    """The member's files and its reader of other holders."""
+
+    here: set[BlobId] = field(default_factory=set)
+    pulled: list[BlobId] = field(default_factory=list)
+    errors: dict[BlobId, Exception] = field(default_factory=dict)
+    at_once: int = 0
+    at_once_max: int = 0
+    on_pull: Callable[[BlobId], None] = lambda _: None
+    is_low: bool = False
+
+    def __post_init__(self) -> None:
+        self.bundles = FakeBundles(self)
+
+    async def pull(self, *, blob_id: BlobId, **_: object) -> bool:
+        if blob_id in self.here:
+            return False
+        self.at_once += 1
+        self.at_once_max = max(self.at_once, self.at_once_max)
+        await asyncio.sleep(0)
+        self.at_once -= 1
+        self.on_pull(blob_id)
+        if blob_id in self.errors:
+            raise self.errors[blob_id]
+        self.pulled.append(blob_id)
+        self.here.add(blob_id)
+        return True
+
+    async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
+        return [name for name in sorted(self.here) if after is None or name > after][:limit]
+
+    async def absent(self, names: Sequence[BlobId]) -> list[BlobId]:
+        return [name for name in names if name not in self.here]
+
+    async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        return []
+
+    def has_room(self) -> bool:
+        return not self.is_low
+
+    async def drop(self, name: BlobId) -> bool:
+        self.here.discard(name)
+        return True
+
+
+class Peers:
+    """Carries the leader's requests to the member's puller, as the blob port does."""
+
+    def __init__(self, disk: FakeDisk, puller: Puller) -> None:
+        self._disk, self._puller = disk, puller
+        self.requests: list[int] = []
+        self.comparisons: list[str] = []  # of each page
+        self.cut_after: int | None = None
+
+    async def inventory(
+        self, _: PeerAddress, after: BlobId | None, limit: int, *, comparison: str
+    ) -> list[BlobId]:
+        self.comparisons.append(comparison)
+        return await self._disk.inventory(after, limit)
+
+    @asynccontextmanager
+    async def call(
+        self, peer: PeerAddress, method: str, target: str, *, body: bytes
+    ) -> AsyncIterator[Any]:
+        assert (peer.node, method, target) == (N2, "POST", "/pull")
+        blobs = split_ids(body)
+        self.requests.append(len(blobs))
+        outer = self
+
+        class Answer:
+            async def body(self) -> AsyncIterator[tuple[bytes, int]]:
+                sent = 0
+                async for piece, crc in as_pieces(outer._puller.pull(blobs)):
+                    yield piece, crc
+                    sent += 1
+                    if outer.cut_after is not None and sent > outer.cut_after:
+                        raise Unavailable("cut")
+
+        yield Answer()
+
+
+class Bed:
+    """A leader n1 and a returned member n2."""
+
+    def __init__(self) -> None:
+        self.catalog, self.disk, self.metrics = FakeCatalog(), FakeDisk(), Metrics()
+        self.leaders_view = LateView(self.catalog)
+        access, members = cast(CatalogAccess, self.catalog), addresses_of(N1, N2)
+        self.missed: list[BlobId] = []
+        self.puller = Puller(
+            access=access,
+            members=members,
+            files=cast(BlobFiles, self.disk),
+            reader=cast(BlobReader, self.disk),
+            bundles=cast(BundleReader, self.disk.bundles),
+            link=self.catalog,
+            courtesy=Courtesy(SystemClock()),
+            metrics=self.metrics,
+            self_id=N2,
+            on_missed=self.missed.append,
+        )
+        self.peers = Peers(self.disk, self.puller)
+        self.progress: list[dict[str, Any]] = []
+        self.resync = Resync(
+            access=cast(CatalogAccess, self.leaders_view),
+            members=members,
+            files=cast(BlobFiles, FakeDisk()),
+            peers=cast(PeerClient, self.peers),
+            puller=self.puller,
+            self_id=N1,
+            ids=SystemIds(),
+        )
+
+    def metrics_of(self, name: str) -> float:
+        (rows,) = [sample[4] for sample in self.metrics.samples() if sample[1] == name]
+        return float(rows[0][1])
+
+    def run(self, *, full: bool = True, node: NodeId = N2) -> dict[str, Any]:
+        return asyncio.run(self.resync.run(node, full=full, report=self.progress.append))
+
+
+def test_the_full_comparison_finds_what_the_catalog_does_not_owe() -> None:
+    """The full comparison alone finds every missing blob."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 20), holders=(N1, N2))  # the catalog says that all is here
+    bed.disk.here = {blob(3), blob(19), blob(99)}
+
+    values = bed.run()
+
+    assert bed.disk.here == {blob(n) for n in range(1, 20)} | {blob(99)}
+    assert values["blobs_done"] == 17
+    assert values["failed"] == 0
+
+
+@settings(max_examples=40, deadline=None)
+@given(named=st.sets(st.integers(1, 40)), here=st.sets(st.integers(1, 40)))
+def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) -> None:
+    """Whatever the pages of either side hold: exactly what is named and not here is copied."""
+    bed = Bed()
+    bed.catalog.name(*named)
+    bed.disk.here = {blob(n) for n in here}
+
+    with patch.object(module, "_PAGE", 3), patch.object(module, "ROWS", 2):
+        bed.run()
+
+    assert sorted(bed.disk.pulled) == [blob(n) for n in sorted(named - here)]
+    assert bed.catalog.owes == {}
+
+
+def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
+    """The inventory is of its beginning: every newer blob was read again by the member, for as long as clients wrote."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 600), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+    inventory = bed.peers.inventory
+
+    async def while_clients_write(*given: Any, **more: Any) -> list[BlobId]:
+        page = await inventory(*given, **more)
+        bed.catalog.name(*range(600, 1500), holders=(N1, N2))
+        bed.disk.here = set(bed.catalog.rows)
+        await bed.leaders_view.read(lambda _: None)
+        return page
+
+    with patch.object(bed.peers, "inventory", while_clients_write):
+        asyncio.run(bed.resync.run(N2, full=True, report=bed.progress.append))
+
+    assert bed.peers.requests == []
+
+
+def test_a_member_without_room_fetches_nothing() -> None:
+    """Scenario 37: all that it lacks was sent to it twice, and thrown away; what lies there already it tells."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3)
+    bed.disk.here, bed.disk.is_low = {blob(2)}, True
+
+    values = asyncio.run(bed.resync.run(N2, full=True, report=bed.progress.append))
+
+    assert (values["blobs_done"], values["failed"]) == (1, 2)
+    assert (bed.disk.pulled, bed.disk.bundles.asked) == ([], [])
+
+
+def test_all_pages_belong_to_one_comparison_and_to_no_other() -> None:
+    """By that a member's gateways know which of their scans are too old."""
+    bed = Bed()
+    bed.disk.here = {blob(n) for n in range(1, 6)}
+    bed.catalog.name(*range(1, 6), holders=(N1, N2))
+
+    with patch.object(module, "_PAGE", 2):
+        bed.run()
+        bed.run()
+
+    first, second = bed.peers.comparisons[:3], bed.peers.comparisons[3:]
+    assert (len(set(first)), len(set(second)), len({*first, *second})) == (1, 1, 2)
+
+
+def test_an_inventory_that_does_not_ascend_fails_the_comparison() -> None:
+    """A member with a bug must not keep the leader in a merge without end."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 4))
+
+    async def inventory(*_: object, **__: object) -> list[BlobId]:
+        return [blob(2), blob(1)]
+
+    bed.peers.inventory = inventory  # type: ignore[method-assign]
+    with pytest.raises(Unavailable, match="ascend"):
+        bed.run()
+
+
+def test_a_copy_that_nobody_counted_is_reported_and_not_copied() -> None:
+    """Scenario 7: resync counts its copy, copies no byte twice."""
+    bed = Bed()
+    bed.catalog.name(1, 2)
+    bed.disk.here = {blob(1)}
+
+    bed.run()
+
+    assert bed.disk.pulled == [blob(2)]
+    assert bed.catalog.owes == {}
+
+
+def test_the_owed_list_is_enough_between_comparisons() -> None:
+    """Design 10: the owed list only saves time: nothing else is asked for."""
+    bed = Bed()
+    bed.catalog.name(1, 2, holders=(N1, N2))
+    bed.catalog.name(3)
+
+    bed.run(full=False)
+
+    assert bed.disk.pulled == [blob(3)]
+
+
+def test_progress_counts_blobs_and_bytes() -> None:
+    """Design 10: with progress and ETA."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 11))
+
+    values = bed.run()
+
+    expected = {"blobs_done": 10, "bytes_done": 10 * SIZE, "blobs_total": 10}
+    assert {key: values[key] for key in expected} == expected
+    assert bed.progress[-1] == values
+    assert all(step["bytes_total"] == 10 * SIZE for step in bed.progress)
+
+
+def test_the_total_is_told_from_the_start() -> None:
+    """Design 10: also of a new member, which owes nothing yet, and of one that has half of all blobs."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 4 * RESYNC_BATCH_BLOBS + 1))
+    bed.catalog.owes.clear()
+
+    bed.run()
+
+    assert {step["blobs_total"] for step in bed.progress if step} == {4 * RESYNC_BATCH_BLOBS}
+
+    has_half = Bed()
+    has_half.catalog.name(*range(1, 4 * RESYNC_BATCH_BLOBS + 1, 2), holders=(N1, N2))
+    has_half.catalog.name(*range(2, 4 * RESYNC_BATCH_BLOBS + 1, 2))
+    has_half.disk.here = {blob(number) for number in range(1, 4 * RESYNC_BATCH_BLOBS + 1, 2)}
+
+    has_half.run()
+
+    for step in filter(None, has_half.progress):
+        assert abs(step["blobs_total"] - 2 * RESYNC_BATCH_BLOBS) <= 1
+
+
+def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
+    """It has all the old blobs: for most of its resync it was told that two seconds were left."""
+    bed, old = Bed(), 20 * RESYNC_BATCH_BLOBS
+    bed.catalog.name(*range(1, old), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+    bed.catalog.name(*range(old, old + 6 * RESYNC_BATCH_BLOBS))
+
+    bed.run()
+
+    assert {step["blobs_total"] for step in bed.progress if step} == {6 * RESYNC_BATCH_BLOBS}
+
+
+def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
+    """The leader warns of a job that is silent for minutes."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 5000), holders=(N1, N2))
+    bed.disk.here = set(bed.catalog.rows)
+
+    bed.run()
+
+    assert bed.progress == [{}]
+
+
+@pytest.mark.parametrize("size", [SIZE, 16 * MIB])
+def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
+    """A disk that loses files raised no alert, for they were made again before a scrub came by. Owed ones are no loss."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3, holders=(N1, N2), size=size)
+    bed.catalog.name(4, 5, size=size)
+    bed.disk.here = {blob(3)}
+
+    bed.run()
+
+    assert sorted(bed.missed) == [blob(1), blob(2)]
+
+
+@pytest.mark.parametrize("full", [True, False])
+def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
+    """A member that lacked 1.3 GiB was told of 33."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3, 4, size=400 * MIB)
+    bed.catalog.name(*range(5, 85))
+
+    bed.run(full=full)
+
+    assert {step["bytes_total"] for step in bed.progress} == {1600 * MIB + 80 * SIZE}
+
+
+def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> None:
+    """Design 10: one lost blob must not keep a member in comparisons for ever."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3, 4, holders=(N1, N2))
+    bed.disk.errors = {
+        blob(1): Unavailable("n1 is away"),
+        blob(2): Corruption("gone"),
+        blob(3): DiskFull("full"),
+    }
+
+    values = bed.run()
+
+    assert values["failed"] == 3
+    assert bed.disk.pulled == [blob(4)]
+    assert set(bed.catalog.owes) == {blob(1), blob(2), blob(3)}
+    assert N2 not in bed.catalog.rows[blob(1)].holders
+
+
+def test_a_leader_that_is_behind_finds_and_sees_what_is_missing() -> None:
+    """protocols.md 3.6: whoever holds a blob alone leaves when the leader's catalog shows no debt."""
+    bed = Bed()
+    bed.catalog.name(1, holders=(N1, N2))  # not applied at the leader yet, and lost by n2
+    bed.disk.errors = {blob(1): Unavailable("n1 is away")}
+
+    bed.run()
+
+    owed = bed.leaders_view.peek(lambda view: view.owed(N2, b"", 9))
+    assert [one.blob for one in owed] == [blob(1)]
+
+
+def test_a_report_that_was_not_committed_fails_the_job() -> None:
+    """protocols.md 4.1: a copy counts only once the catalog has it; the next comparison counts it."""
+    bed = Bed()
+    bed.catalog.name(1, 2)
+    bed.catalog.refuses_reports = True
+    with pytest.raises(Unavailable):
+        bed.run()
+    pulled = list(bed.disk.pulled)
+    bed.catalog.refuses_reports = False
+
+    bed.run()
+
+    assert bed.catalog.owes == {}
+    assert sorted(bed.disk.pulled) == [blob(1), blob(2)]
+    assert len(pulled) == len(set(pulled))
+
+
+def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
+    """Each report is an entry of the log that every member syncs."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 101))
+    with patch.object(puller_module, "_GATHER_S", 3600):
+        bed.run()
+    assert [len(gained) for gained, _ in bed.catalog.reports] == [100]
+
+
+def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
+    """Scenario 57: what was pulled is not pulled again."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 101))
+    bed.peers.cut_after = 3
+    with pytest.raises(Unavailable), patch.object(puller_module, "_GATHER_S", 0):
+        bed.run()
+    assert 0 < len(bed.catalog.owes) < 100
+    bed.peers.cut_after = None
+
+    bed.run()
+
+    assert sorted(bed.disk.pulled) == [blob(n) for n in range(1, 101)]
+    assert bed.catalog.owes == {}
+
+
+def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
+    """P14: unlinked by whoever comes second: the pull itself, if the file came after the others were unlinked."""
+    bed = Bed()
+    bed.catalog.name(1, 2, 3)
+
+    def forget(name: BlobId) -> None:
+        bed.catalog.rows.pop(blob(2), None)  # while 1 is on its way
+        bed.catalog.owes.pop(blob(2), None)
+        bed.leaders_view.apply()
+
+    bed.disk.on_pull = forget
+
+    values = bed.run()
+
+    assert values["failed"] == 0
+    # Nor is it progress: a resync that copied nothing passed for one that goes on, while clients deleted.
+    assert (values["bytes_done"], values["bytes_total"]) == (2 * SIZE, 2 * SIZE)
+    assert (values["blobs_done"], values["blobs_total"]) == (2, 2)
+    assert bed.disk.here == {blob(1), blob(3)}
+    assert all(blob(2) not in gained for gained, _ in bed.catalog.reports)
+
+
+def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> None:
+    """Its object was deleted: nobody is to look for damage."""
+    bed = Bed()
+    bed.catalog.name(1)
+    bed.disk.on_pull = lambda _: bed.catalog.rows.clear()
+    bed.disk.errors[blob(1)] = Corruption("no good copy of block 7 found")
+
+    assert bed.run()["failed"] == 0
+    assert not any(gained or lost for gained, lost in bed.catalog.reports)
+
+
+def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
+    """P7: a read may find the new copy bad, and say so, while its report waits for a leader."""
+    bed = Bed()
+    bed.catalog.name(1, 2)
+
+    def put_away(name: BlobId) -> None:
+        if name == blob(1):
+            asyncio.get_running_loop().call_soon(bed.disk.here.discard, name)
+
+    bed.disk.on_pull = put_away
+    values = bed.run()
+
+    assert values["failed"] == 1
+    assert set(bed.catalog.owes) == {blob(1)}
+
+
+def test_messages_and_parallel_pulls_are_bounded() -> None:
+    """P18: many blobs go in several messages, a few at a time."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 3001))
+
+    bed.run()
+
+    assert sum(bed.peers.requests) == 3000
+    assert max(bed.peers.requests) == RESYNC_BATCH_BLOBS
+    assert 1 < bed.disk.at_once_max <= RESYNC_PARALLEL
+
+
+def test_small_blobs_are_asked_for_together_and_what_did_not_come_alone() -> None:
+    """Bundles are bounded, copied once, counted; large blobs, and what a holder leaves out, come alone."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 101))
+    bed.catalog.name(200, size=RESYNC_BUNDLE_BLOB_BYTES + 1)
+    bed.disk.bundles.gives = frozenset(blob(n) for n in range(1, 90))
+    bed.disk.here = {blob(5)}
+
+    values = bed.run()
+
+    asked = bed.disk.bundles.asked
+    assert sorted(name for names in asked for name in names) == [blob(n) for n in range(1, 101)]
+    assert max(map(len, asked)) == RESYNC_BUNDLE_BLOBS
+    assert sorted(bed.disk.pulled) == sorted(set(bed.catalog.rows) - {blob(5)})
+    assert values["blobs_done"] == 101
+    assert bed.catalog.owes == {}
+    assert bed.metrics_of("sos_resync_pulled_blobs") == 100
+
+
+def test_large_blobs_go_in_messages_of_their_own() -> None:
+    """A kill repeats at most what was under way."""
+    bed = Bed()
+    bed.catalog.name(*range(1, 6), size=70 * MIB)
+    bed.puller._courtesy = Courtesy(ManualClock(), 1 << 60)
+
+    bed.run()
+
+    assert bed.peers.requests == [1] * 5
+
+
+def test_the_leader_compares_itself_too() -> None:
+    """A leader may be the one that returned: it asks itself without a connection."""
+    bed = Bed()
+    bed.catalog.name(1, holders=(N1, N2))
+    own = Resync(
+        access=cast(CatalogAccess, bed.catalog),
+        members=addresses_of(N1, N2),
+        files=cast(BlobFiles, bed.disk),
+        peers=cast(PeerClient, None),
+        puller=bed.puller,
+        self_id=N2,
+        ids=SystemIds(),
+    )
+
+    values = asyncio.run(own.run(N2, full=True, report=bed.progress.append))
+
+    assert values["blobs_done"] == 1
+    assert bed.disk.pulled == [blob(1)]
+
+
+def test_who_left_the_list_is_not_resynced() -> None:
+    """protocols.md 3: only members count."""
+    with pytest.raises(Unavailable):
+        Bed().run(node=NodeId("n9@0000000000000009"))
+
+
+def test_pace_lets_a_hundredth_of_a_second_through_at_once_and_then_its_rate() -> None:
+    """Design 10: rate-limited, without hurting the foreground: a burst of a tenth of a second did."""
+    clock = ManualClock()
+    pace = Pace(clock, 1000)
+
+    assert pace.reserve(10) == 0
+    assert pace.reserve(500) == 0
+    assert pace.reserve(500) == pytest.approx(0.5)
+    assert pace.reserve(10) == pytest.approx(1.0)
+    clock.advance(60)  # rest is not saved up
+    assert pace.reserve(10) == pytest.approx(0)
+    assert pace.reserve(100) == pytest.approx(0)
+    assert pace.reserve(1) == pytest.approx(0.1)
+
+
+def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> None:
+    """Ten thousand kept three gateways busy and filled their logs, and what could be had waited behind them."""
+    bed, count = Bed(), 2 * RESYNC_BATCH_BLOBS
+    bed.catalog.name(*range(1, count + 1), holders=())
+    bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
+
+    async def tried(*, full: bool) -> int:
+        bed.peers.requests.clear()
+        values = await bed.resync.run(N2, full=full, report=bed.progress.append)
+        assert values["failed"] == count
+        return sum(bed.peers.requests)
+
+    async def passes() -> None:
+        assert await tried(full=False) == count  # bad copies may make a good one
+        bed.catalog.name(count + 1)
+        assert await tried(full=False) < 100
+        assert bed.disk.pulled == [blob(count + 1)]
+        assert await tried(full=True) == count
+        assert await tried(full=False) < 100
+
+    asyncio.run(passes())
+
+
+def test_once_a_blob_that_nobody_held_is_made_after_all_the_others_are_tried_again() -> None:
+    """Room came back, or a disk reads again: thousands were made 32 at a time, with up to half a minute in between."""
+    bed, count = Bed(), 100
+    bed.catalog.name(*range(1, count + 1), holders=())
+    bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
+
+    async def passes() -> None:
+        for _ in range(3):
+            await bed.resync.run(N2, full=False, report=bed.progress.append)
+            bed.disk.errors = {}
+
+    asyncio.run(passes())
+
+    assert bed.catalog.owes == {}

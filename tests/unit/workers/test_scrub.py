@@ -1,0 +1,736 @@
+"""The scrub of one node over real blob files: what is found, put away, reported, and counted as made again."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from sos.base.checksum import crc64nvme
+from sos.base.clock import ManualClock, SystemClock
+from sos.base.errors import FatalStop, Unavailable
+from sos.base.limits import KIB, MIB
+from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.layout import blob_path
+from sos.blob.store.verify import Expected, ReplicaChecker, State, check_replica, groups
+from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
+from sos.catalog.schema.results import Counters, MemberCopies, OwedBlob
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cli.scrub import _at as progress_of
+from sos.host.disk import SystemDisk, SystemFile
+from sos.s3.protocol.version_ids import version_id
+from sos.service.catalog_client import CatalogAccess
+from sos.workers.lost_blobs import Damaged
+from sos.workers.resync_pull import Outcomes, Pulled
+from sos.workers.scrub import Scrub
+from sos.workers.scrub_state import Position, Remembered, ScrubMemory
+from tests.support.faults.calls import failing
+from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
+from tests.support.samples.members import addresses_of
+
+N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
+
+
+_BUCKET = BucketRecord(name="bucket", created_ms=0, object_count=1, size_bytes=0, bucket_id=7)
+
+
+def blob(number: int) -> BlobId:
+    return BlobId(number.to_bytes(16, "big"))
+
+
+def body(number: int, size: int) -> bytes:
+    return bytes([number]) * size
+
+
+class Catalog:
+    """The rows as this gateway sees them; its own view."""
+
+    def __init__(self) -> None:
+        self.rows: dict[BlobId, BlobRecord] = {}
+        self.unapplied: dict[BlobId, BlobRecord] = {}  # rows that a barrier brings
+        self.checked: list[bytes] = []
+        self.is_rotten = False
+
+    def peek(self, query: Callable[[Any], Any]) -> Any:
+        return query(self)
+
+    async def read(self, query: Callable[[Any], Any]) -> Any:
+        self.rows |= self.unapplied
+        return self.peek(query)
+
+    async def look(self, query: Callable[[Any], Any], **_: object) -> Any:
+        return self.peek(query)
+
+    def blob_file(self, name: BlobId) -> BlobRecord | None:
+        return self.rows.get(name)
+
+    def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
+        return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
+
+    def last_blob(self) -> bytes:
+        return max(self.rows, default=b"")
+
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+        names = [b for b in sorted(self.rows) if node not in self.rows[b].holders and b > after]
+        return [OwedBlob(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
+
+    def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
+        """Three pages of records, the last of them damaged if ``is_rotten``."""
+        self.checked.append(after)
+        if self.is_rotten and after == b"\x02":
+            raise Unavailable("the catalog of this node is damaged")  # as the access says it
+        return (bytes([after[0] + 1 if after else 1]), 100) if after != b"\x02" else (None, 50)
+
+    def last_key_of(self, table: bytes) -> bytes:
+        return table + b"\xff"
+
+    def buckets(self) -> list[BucketRecord]:
+        return [_BUCKET]
+
+    def objects_of(
+        self, bucket_id: int, blobs: frozenset[BlobId], after: tuple[str, int], limit: int
+    ) -> tuple[list[tuple[str, int]], None]:
+        assert bucket_id == _BUCKET.bucket_id
+        return [(f"object-{int.from_bytes(name)}", 0) for name in sorted(blobs)], None
+
+    def uploads_with(
+        self, blobs: frozenset[BlobId], after: bytes, limit: int
+    ) -> tuple[set[UploadId], bytes | None]:
+        return set(), None
+
+    def member_copies(self, node: NodeId) -> MemberCopies | None:
+        owed = [one.size_bytes for one in self.owed(node, b"", len(self.rows))]
+        return MemberCopies(
+            node=node, since_index=0, report_sequence=0, blobs_owed=len(owed), bytes_owed=sum(owed)
+        )
+
+    def counters(self) -> Counters:
+        return Counters(
+            bucket_count=1,
+            object_count=len(self.rows),
+            size_bytes=0,
+            blob_count=len(self.rows),
+            blob_bytes=sum(row.size_bytes for row in self.rows.values()),
+            forgotten_count=0,
+            sweep_floor=0,
+        )
+
+
+def _die(error: FatalStop) -> None:
+    raise AssertionError(error)
+
+
+async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+    """Nobody has any."""
+    yield Outcomes([Pulled(name, is_here=False) for name in blobs])
+
+
+class Bed:
+    """One node's scrub; ``repair`` stands for report and resync."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        prepare_directories(str(directory))
+        self.files = BlobFiles(str(directory), on_fatal=_die)
+        self.threads = DiskThreads(count=2, name="scrub", on_fatal=_die)
+        self.catalog = Catalog()
+        self.bodies: dict[BlobId, bytes] = {}
+        self.lost: list[BlobId] = []
+        self.on_lost: Callable[[BlobId], object] = self.drop_holder
+        self.reports: list[dict[str, Any]] = []
+        self.scrub = self.make()
+
+    def make(self, **more: Any) -> Scrub:
+        return Scrub(
+            access=cast(CatalogAccess, self.catalog),
+            members=addresses_of(N1, N2),
+            files=self.files,
+            checker=ReplicaChecker(str(self.directory), self.threads),
+            on_lost=self._lost,
+            scan_catalog=lambda: asyncio.sleep(0),
+            self_id=N1,
+            version_id=version_id,
+            memory=ScrubMemory(self.directory / "scrub", N1),
+            **{
+                "pull": _pull_nothing,
+                "clock": SystemClock(),
+                "bytes_s": 1 << 40,
+                "start_s": 0.0,
+                "repair_s_max": 0.0,
+                **more,
+            },
+        )
+
+    def _lost(self, name: BlobId) -> None:
+        self.lost.append(name)
+        self.on_lost(name)
+
+    def path(self, number: int) -> Path:
+        return Path(blob_path(str(self.directory), blob(number)))
+
+    async def store(self, number: int, size: int, holders: tuple[NodeId, ...] = (N1, N2)) -> None:
+        data = body(number, size)
+        async with self.files.create(blob(number)) as sink:
+            await sink.write(data)
+            await sink.commit()
+        self.bodies[blob(number)] = data
+        self.catalog.rows[blob(number)] = BlobRecord(
+            blob=blob(number),
+            size_bytes=size,
+            crc64=crc64nvme(data).to_bytes(8, "big"),
+            reference_count=1,
+            inline=False,
+            holders=holders,
+        )
+
+    def drop_holder(self, name: BlobId) -> None:
+        row = self.catalog.rows[name]
+        self.catalog.rows[name] = replace(row, holders=tuple(h for h in row.holders if h != N1))
+
+    def repair(self, name: BlobId) -> None:
+        """What the report of the loss and the resync after it bring about."""
+        self.drop_holder(name)
+        asyncio.get_running_loop().create_task(
+            self.store(int.from_bytes(name), len(self.bodies[name]))
+        )
+
+    def run(self, work: Coroutine[Any, Any, Any]) -> Any:
+        return asyncio.run(work)
+
+    def close(self) -> None:
+        self.files.close()
+        self.threads.close()
+
+
+@pytest.fixture
+def bed(tmp_path: Path) -> Any:
+    made = Bed(tmp_path)
+    yield made
+    made.close()
+
+
+def _flip(path: Path, offset: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 1
+    path.write_bytes(data)
+
+
+def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None:
+    """Scenarios 47, 48: a flipped bit, a file cut short, a missing one, two swapped; the sound ones stay."""
+
+    async def work() -> dict[str, Any]:
+        for number in range(1, 9):
+            await bed.store(number, 9 * MIB if number == 2 else 20 * KIB)
+        _flip(bed.path(1), 100)
+        os.truncate(bed.path(2), 5 * MIB)
+        bed.path(3).unlink()
+        third, fourth = bed.path(4).read_bytes(), bed.path(5).read_bytes()
+        bed.path(4).write_bytes(fourth)
+        bed.path(5).write_bytes(third)
+        async with bed.files.create(
+            blob(6)
+        ) as sink:  # whole in itself, and not what the catalog names
+            await sink.write(b"other bytes".ljust(20 * KIB))
+            await sink.commit()
+        bed.on_lost = bed.repair
+        return await bed.make(repair_s_max=10.0).run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert sorted(bed.lost) == [blob(n) for n in (1, 2, 3, 4, 5, 6)]
+    assert (values["found"], values["repaired"], values["unrepaired"]) == (6, 6, 0)
+    assert values["damaged_blobs"] == 0
+    assert values["last_pass_ms"] is not None
+    assert len(list((bed.directory / "quarantine").iterdir())) == 5
+    for name, row in bed.catalog.rows.items():
+        expected = Expected(blob_id=name, size_bytes=row.size_bytes, crc64=row.crc64)
+        checked = check_replica(SystemDisk(), str(bed.directory), expected)
+        assert checked.state is State.SOUND
+
+
+@pytest.mark.parametrize("is_gone", [False, True], ids=["rotten", "gone"])
+def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: bool) -> None:
+    """Scenario 47: the catalog went on counting it, and every later pass took it for one that is reported already."""
+
+    repairs: list[asyncio.Task[None]] = []
+
+    async def repair_badly() -> None:
+        bed.drop_holder(blob(1))
+        await bed.store(1, 20 * KIB)
+        if is_gone:
+            bed.path(1).unlink()
+        else:
+            _flip(bed.path(1), 100)
+        bed.on_lost = bed.repair
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        _flip(bed.path(1), 100)
+        bed.on_lost = lambda _: repairs.append(asyncio.create_task(repair_badly()))
+        return await bed.make(repair_s_max=5.0).run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["unrepaired"]) == (1, 0)
+
+
+def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Above its pace it followed the newest blobs for ever, and never came to the records, or to old blobs again."""
+    blobs = bed.catalog.blobs
+
+    def growing(after: bytes, limit: int) -> list[BlobRecord]:
+        first = 1 + len(bed.catalog.rows)
+        assert first < 10 * limit, "it does not end"
+        for number in range(first, first + limit):
+            row = replace(bed.catalog.rows[blob(1)], blob=blob(number), holders=(N2,))
+            bed.catalog.rows[row.blob] = row
+        return blobs(after, limit)
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        monkeypatch.setattr(bed.catalog, "blobs", growing)
+        return await bed.scrub.run_now(bed.reports.append)
+
+    assert bed.run(work())["last_blobs"] == 1
+    assert bed.catalog.checked
+
+
+def test_a_pass_ends_however_fast_clients_write_small_objects(
+    bed: Bed, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Their rows, too, always come behind the walk."""
+    monkeypatch.setattr("sos.workers.scrub._PAGE", 4)
+    log, numbers, ends = Log(), iter(range(1, 2000)), list[Any]()
+    with closing(CatalogStore.create(tmp_path_factory.mktemp("catalog"), formation())) as store:
+        run(store, log, create_bucket())
+
+        def peek(query: Callable[[Any], Any]) -> Any:
+            if len(ends) < 2:  # ahead of the walk, then as fast as it
+                run(
+                    store,
+                    log,
+                    *(put(f"first-{n}", inline_body(next(numbers), b"x")) for n in range(9)),
+                )
+            run(store, log, *(put(f"key-{n}", inline_body(next(numbers), b"x")) for n in range(5)))
+            with store.view() as view:
+                ends.append(query(view))
+            return ends[-1]
+
+        monkeypatch.setattr(bed.catalog, "peek", peek)
+        assert bed.run(bed.scrub.run_now(bed.reports.append))["last_pass_ms"]
+
+
+def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
+    """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB)
+        _flip(bed.path(1), 100)
+        scrub = bed.make(repair_s_max=60.0)
+        running = asyncio.create_task(scrub.run_now(bed.reports.append))
+        async with asyncio.timeout(20):
+            while (values := scrub.values())["last_pass_ms"] is None:  # noqa: ASYNC110 - it tells nobody
+                await asyncio.sleep(0.005)
+        bed.repair(blob(1))
+        await running
+        return values
+
+    assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for repairs: 1"
+
+
+def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None:
+    """P7: right after `sos recover` of a new member, `sos scrub --now` ended with 0 while every object was lost."""
+    gone = (NodeId("n3@0000000000000003"),)
+
+    async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+        if blob(2) in blobs:
+            await bed.store(2, KIB)  # it lay here, and was not reported
+        yield Outcomes([Pulled(name, is_here=name == blob(2)) for name in blobs])
+
+    async def test() -> dict[str, Any]:
+        for number, holders in enumerate((gone, gone, (N2,)), 1):
+            await bed.store(number, KIB, holders)
+        bed.path(1).unlink()
+        return await bed.make(pull=pull, repair_s_max=1.0).run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
+
+
+def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
+    """P7: before the first election after `sos recover`, it read an old catalog and ended with 0."""
+
+    async def test() -> dict[str, Any]:
+        await bed.store(1, KIB, (NodeId("n3@0000000000000003"),))
+        bed.path(1).unlink()
+        bed.catalog.unapplied, bed.catalog.rows = bed.catalog.rows, {}
+        return await bed.scrub.run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
+
+
+@pytest.mark.parametrize("is_reported", [True, False], ids=["reported", "put away"])
+def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bool) -> None:
+    """P7: it took the last copy for one that somebody else sees to, and ended without a word of it."""
+
+    def on_lost(name: BlobId) -> None:
+        bed.drop_holder(name)
+        bed.path(2).unlink(missing_ok=True)
+        if is_reported:
+            bed.drop_holder(blob(2))
+
+    async def test() -> dict[str, Any]:
+        for number in (1, 2):
+            await bed.store(number, KIB, (N1,))
+            _flip(bed.path(number), 100)
+        bed.on_lost = on_lost
+        return await bed.scrub.run_now(bed.reports.append)
+
+    assert bed.run(test())["damaged_blobs"] == 2
+
+
+def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
+    """It was read and is owed now: `sos scrub --now` came to 124 %, with no time to go long before its end."""
+    told: list[str] = []
+
+    def lost(name: BlobId) -> None:
+        bed.drop_holder(name)
+        told.append(progress_of({"name": "n1", "age_s": 0, **bed.scrub.values()}).split()[1])
+
+    async def work() -> None:
+        for number in range(1, 5):
+            await bed.store(number, 20 * KIB)
+            bed.path(number).unlink()
+        await bed.scrub.run_now(bed.reports.append)
+
+    bed.on_lost = lost
+    bed.run(work())
+
+    assert told == ["25", "50", "75", "100"]
+
+
+@pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
+def test_what_cannot_be_read_as_things_stand_is_not_lost(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    """P7: files that a restore left to another owner stay and count; the pass goes on behind them."""
+    real = os.open
+
+    def refusing(path: str, flags: int, mode: int = 0o777) -> int:
+        if str(path) == str(bed.path(1)):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return real(path, flags, mode)
+
+    async def work() -> dict[str, Any]:
+        for number in (1, 2):
+            await bed.store(number, size)
+        _flip(bed.path(2), 100)
+        monkeypatch.setattr(os, "open", refusing)
+        bed.on_lost = bed.repair
+        return await bed.make(repair_s_max=10.0).run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert (values["found"], bed.lost) == (1, [blob(2)])
+    assert bed.path(1).exists()
+
+
+def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) -> None:
+    """Scenario 49: counted as damaged at once; off the list when nothing names it any more."""
+
+    async def work() -> None:
+        await bed.store(1, 20 * KIB, holders=(N1,))
+        _flip(bed.path(1), 5)
+        values = await bed.scrub.run_now(bed.reports.append)
+        assert (values["found"], values["unrepaired"], values["damaged_blobs"]) == (1, 1, 1)
+        assert values["damaged"] == [blob(1).hex()]
+        assert values["damaged_objects"] == ["bucket/object-1"]
+
+    bed.run(work())
+
+
+def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(bed: Bed) -> None:
+    """P7: another member may have the room for it. `sos scrub --now` called it damaged on all members meanwhile."""
+    scrub = bed.make(repair_s_max=10.0, start_s=60.0)
+    watching: list[asyncio.Task[Any]] = []
+
+    def lose(name: BlobId) -> None:
+        loop = asyncio.get_running_loop()
+        bed.drop_holder(name)
+        watching.append(loop.create_task(scrub.run_paced(bed.reports.append)))  # lists it at once
+        loop.call_later(0.2, bed.repair, name)
+
+    async def work() -> dict[str, Any]:
+        await bed.store(1, 20 * KIB, holders=(N1,))
+        _flip(bed.path(1), 5)
+        bed.on_lost = lose
+        return await scrub.run_now(bed.reports.append)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["damaged_blobs"]) == (1, 0)
+
+
+@pytest.mark.parametrize("holders", [(N1, N2), (N1,)], ids=["a good copy elsewhere", "none"])
+def test_a_pass_waits_for_as_long_as_finds_are_made_again(
+    bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With thousands it gave up after 90 s, and listed as damaged what was being mended. It ends when no more is."""
+    monkeypatch.setattr("sos.workers.scrub._SETTLE_S", 0.0)
+    clock, rows = ManualClock(), bed.catalog.rows
+    scrub = bed.make(clock=clock, repair_s_max=90.0)
+    sound: list[tuple[Path, bytes, BlobRecord]] = []
+
+    def look(name: BlobId) -> BlobRecord | None:
+        """Between two looks at the first, which stays bad, time passes and another one is mended."""
+        if name == blob(1) and scrub.values()["reads"] == "nothing":
+            clock.advance(40.0 if N2 in holders else 2.0)
+            if len(sound) > 1:
+                path, data, row = sound.pop()
+                path.write_bytes(data)
+                rows[row.blob] = row
+        return rows.get(name)
+
+    async def work() -> dict[str, Any]:
+        for number in range(1, 9):
+            await bed.store(number, KIB, holders)
+            sound.append((bed.path(number), bed.path(number).read_bytes(), rows[blob(number)]))
+            _flip(bed.path(number), 100)
+        monkeypatch.setattr(bed.catalog, "blob_file", look)
+        return await asyncio.wait_for(scrub.run_now(bed.reports.append), 20)
+
+    values = bed.run(work())
+
+    assert (values["repaired"], values["unrepaired"]) == (7, 1)
+
+
+def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
+    bed: Bed, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """While a person deleted thousands, each node wrote all the others into its log every five seconds."""
+
+    async def work() -> None:
+        damaged = Damaged(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
+        for number in (1, 2):
+            await bed.store(number, 20 * KIB, holders=())
+            damaged.note(blob(number), bed.catalog.rows[blob(number)])
+        await damaged.find_names()
+        damaged.note(blob(1), None)
+        await damaged.find_names()
+        assert damaged.shown[1] == ["bucket/object-2"]
+
+    bed.run(work())
+
+    assert "".join(capfd.readouterr()).count("scrub.object.damaged") == 2
+
+
+def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
+    """The owed list shows a damaged blob: no pass over all blobs is needed, and no memory of it."""
+
+    async def work() -> None:
+        await bed.store(1, 20 * KIB, holders=())
+        for name in map(blob, range(2, 1200)):
+            bed.catalog.rows[name] = replace(bed.catalog.rows[blob(1)], blob=name)
+        told = asyncio.Event()
+
+        def report(values: dict[str, Any]) -> None:
+            bed.reports.append(values)
+            told.set()
+
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
+        await told.wait()
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    bed.run(work())
+    assert bed.reports[0]["damaged"][0] == blob(1).hex()
+    assert bed.reports[0]["damaged_blobs"] == 1199
+
+
+def test_a_look_at_the_finds_that_fails_is_not_the_last(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Status and `sos doctor` kept the count of damaged blobs from before, and no line told."""
+    monkeypatch.setattr("sos.workers.scrub._LOOK_S", 0.0)
+    errors = [OSError(errno.ESTALE, "Stale file handle")]
+
+    async def work() -> None:
+        told = asyncio.Event()
+
+        def report(_: dict[str, Any]) -> None:
+            if errors:
+                raise errors.pop()
+            told.set()
+
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
+        await asyncio.wait_for(told.wait(), 5.0)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    bed.run(work())
+
+
+def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
+    """A copy on its way, and one forgotten between page and read, are not reported."""
+
+    async def work() -> None:
+        await bed.store(1, 20 * KIB, holders=(N2,))
+        bed.path(1).unlink()
+        await bed.store(2, 20 * KIB)
+        bed.path(2).unlink()
+        await bed.store(3, 20 * KIB, holders=(N2,))  # where the pass ends
+        rows = dict(bed.catalog.rows)
+        page = [rows[blob(1)], rows[blob(2)]]
+        del bed.catalog.rows[blob(2)]
+        bed.catalog.blobs = lambda after, limit: page  # type: ignore[method-assign]
+        values = await bed.scrub.run_now(bed.reports.append)
+        assert (values["last_blobs"], values["found"]) == (1, 0)
+
+    bed.run(work())
+    assert bed.lost == []
+
+
+def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
+    """A restart reads nothing twice; after a whole pass the next one waits a day."""
+
+    async def work() -> None:
+        for number in range(1, 5):
+            await bed.store(number, 20 * KIB)
+        memory = ScrubMemory(bed.directory / "scrub", N1)
+        memory.save(Position(after=blob(2), blobs_done=2, bytes_done=40 * KIB), None)
+        _flip(bed.path(1), 5)  # behind it: for the next pass
+        _flip(bed.path(3), 5)
+        task = asyncio.create_task(bed.make().run_paced(bed.reports.append))
+        while memory.load()[1] is None:  # noqa: ASYNC110 - the file is what is waited for
+            await asyncio.sleep(0)
+        position, last_pass_ms, _ = memory.load()
+        assert (position, last_pass_ms is None) == (Position(), False)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    bed.run(work())
+    assert bed.lost == [blob(3)]
+
+
+def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenarios 38, 47: each pass ended there without a word, and nothing behind it was read again."""
+    for number in (1, 2):
+        bed.run(bed.store(number, 20 * KIB))
+    _flip(bed.path(1), 5)
+    monkeypatch.setattr(os, "rename", failing(errno.ENOSPC))
+
+    values = bed.run(bed.scrub.run_now(bed.reports.append))
+
+    assert (values["last_blobs"], values["last_unreadable"]) == (2, 1)
+
+
+def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -> None:
+    """The next pass is a day away, and the restart would seem to have mended it."""
+    bed.run(bed.store(1, 20 * KIB))
+    bed.path(1).unlink()
+    bed.path(1).symlink_to(bed.path(1))
+    bed.run(bed.scrub.run_now(bed.reports.append))
+
+    assert bed.make().values()["last_unreadable"] == 1
+
+
+def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
+    """A small body that nobody reads rots in the catalog; the pass meets it, and does not call itself done."""
+    bed.run(bed.scrub.run_now(bed.reports.append))
+    assert bed.catalog.checked == [b"", b"\x01", b"\x02"]
+    bed.catalog.is_rotten = True
+
+    with pytest.raises(Unavailable):
+        bed.run(bed.make().run_now(bed.reports.append))
+
+
+@pytest.mark.parametrize("text", ["", "{", "[]", '{"after": "zz"}', '{"after": ""}'])
+def test_a_torn_memory_is_a_fresh_start(tmp_path: Path, text: str) -> None:
+    """The file is never synced: whatever a crash leaves of it costs a pass, no more."""
+    path = tmp_path / "scrub"
+    path.write_text(text)
+    assert ScrubMemory(path, N1).load() == Remembered(Position(), None)
+
+
+def test_another_incarnation_begins_anew(tmp_path: Path) -> None:
+    """It came back because something here was damaged: nothing that was read before counts."""
+    path = tmp_path / "scrub"
+    ScrubMemory(path, N1).save(Position(after=blob(1)), 5)
+    assert ScrubMemory(path, N1).load() == Remembered(Position(after=blob(1)), 5)
+    assert ScrubMemory(path, N2).load() == Remembered(Position(), None)
+
+
+def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:
+    """Nothing is left out, nothing doubled, and no group is much larger than a slice."""
+    sizes = [20 * KIB] * 100 + [9 * MIB, 1, 9 * MIB] + [MIB] * 5
+    expected = [
+        Expected(blob_id=blob(n), size_bytes=size, crc64=b"") for n, size in enumerate(sizes)
+    ]
+    cut = list(groups(expected))
+    assert [one for group in cut for one in group] == expected
+    assert max(map(len, cut)) <= 64
+    assert all(len(group) == 1 for group in cut if 9 * MIB in [one.size_bytes for one in group])
+
+
+class FailingDisk(SystemDisk):
+    """Its files cannot be opened, or not be read."""
+
+    def __init__(self, *, on_open: int = 0, on_read: int = 0) -> None:
+        self._on_open, self._on_read = on_open, on_read
+
+    def open(self, path: str, *, writable: bool = False) -> SystemFile:
+        if self._on_open:
+            raise OSError(self._on_open, os.strerror(self._on_open), path)
+        return super().open(path, writable=writable)
+
+    def _file(self, fd: int, path: str) -> SystemFile:
+        return FailingFile(fd, path, self._on_read)
+
+
+class FailingFile(SystemFile):
+    __slots__ = ("_error",)
+
+    def __init__(self, fd: int, path: str, error: int) -> None:
+        super().__init__(fd, path)
+        self._error = error
+
+    def pread(self, count: int, offset: int) -> bytes:
+        raise OSError(self._error, os.strerror(self._error))
+
+
+def test_a_sector_that_cannot_be_read_is_damage(bed: Bed) -> None:
+    """Scenario 41: EIO while reading a blob."""
+    bed.run(bed.store(1, 20 * KIB))
+    expected = Expected(blob_id=blob(1), size_bytes=20 * KIB, crc64=bytes(8))
+
+    checked = check_replica(FailingDisk(on_read=errno.EIO), str(bed.directory), expected)
+
+    assert checked.state is State.DAMAGED
+    assert "Input/output error" in checked.why
+
+
+def test_no_descriptors_are_no_damage(bed: Bed) -> None:
+    """Scenario 44: a good copy is not put away because this process has too many files open."""
+    bed.run(bed.store(1, 20 * KIB))
+    expected = Expected(blob_id=blob(1), size_bytes=20 * KIB, crc64=bytes(8))
+
+    with pytest.raises(Unavailable):
+        check_replica(FailingDisk(on_open=errno.EMFILE), str(bed.directory), expected)
+
+
+def test_a_pass_on_request_says_what_ended_it(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With Debian 12's Python `sos scrub --now` said "ExceptionGroup: (1 sub-exception)"."""
+    bed.run(bed.store(1, 20 * KIB))
+
+    monkeypatch.setattr(os, "pread", failing(errno.ENOMEM))
+    with pytest.raises(Unavailable, match="out of memory"):
+        bed.run(bed.scrub.run_now(bed.reports.append))

@@ -1,0 +1,506 @@
+"""Copies of the catalog between members: one per member, resumed where they broke off, nothing left behind."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from sos.base.clock import ManualClock, ManualIds
+from sos.base.errors import EXIT_DISK, FatalStop, Unavailable
+from sos.base.limits import COPY_SYNC_BYTES, SNAPSHOT_KEPT_S
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.errors import NotHere, PeerUnreachable
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.messages import Status
+from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.environment import LmdbError, copy_environment
+from sos.catalog.store.reader import CatalogReader
+from sos.host.shared_memory import Siblings
+from sos.service.peers import MemberAddresses
+from sos.workers import snapshot_transfer
+from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
+from sos.workers.throttle import Courtesy
+from tests.support.samples.catalog import ROOT, Log, formation, run
+
+N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
+COPY = os.urandom(3_000_000)
+FLOOR = 1_000_000
+
+
+class FakeReader:
+    """Makes "copies" of one constant."""
+
+    def __init__(self) -> None:
+        self.copies = 0
+        self.refreshed = 0
+
+    def refresh(self) -> bool:
+        self.refreshed += 1
+        return False
+
+    def live_bytes(self) -> int:
+        return len(COPY)
+
+    def copy_snapshot(self, file: Path) -> None:
+        with file.open("xb") as copy:
+            copy.write(COPY)
+        self.copies += 1
+
+
+class FakeExchange:
+    """One request of a member, and what it was answered."""
+
+    def __init__(
+        self, sender: NodeId, token: str, offset: int = 0, cut_after: int = 1 << 40
+    ) -> None:
+        self.sender = sender
+        self.path = f"/snapshot/{token}"
+        self.query = {"offset": str(offset)}
+        self.status: Status | None = None
+        self.size_bytes = 0
+        self.body = b""
+        self._cut_after = cut_after
+
+    async def answer(self, status: Status, text: str = "") -> None:
+        self.status = status
+
+    async def answer_body(
+        self, pieces: AsyncIterator[tuple[bytes, int]], *, size_bytes: int
+    ) -> None:
+        self.status, self.size_bytes = Status.OK, size_bytes
+        async for piece, _ in pieces:
+            if len(self.body) + len(piece) > self._cut_after:
+                raise PeerUnreachable("cut")
+            self.body += piece
+
+
+def _die(error: FatalStop) -> None:
+    raise error
+
+
+class Served:
+    """A serving gateway; ``ask`` is what its route does."""
+
+    def __init__(self, directory: Path, siblings: Siblings | None = None) -> None:
+        self.clock, self.reader = ManualClock(wall_ms=10_000_000_000_000), FakeReader()
+        self.server = SnapshotServer(
+            directory,
+            floor_bytes=FLOOR,
+            reader=cast(CatalogReader, self.reader),
+            clock=self.clock,
+            courtesy=Courtesy(self.clock),
+            siblings=siblings or Siblings(),
+            restore_bodies=lambda: asyncio.sleep(0),
+            on_fatal=_die,
+        )
+        self.directory = directory / "outgoing"
+        self.server.serve(cast(Any, self))
+
+    def add_route(self, method: str, prefix: str, handler: Any) -> None:
+        assert (method, prefix) == ("GET", "/snapshot/")
+        self.handler = handler
+
+    async def ask(self, exchange: FakeExchange) -> FakeExchange:
+        await self.handler(exchange)
+        return exchange
+
+
+def _space(free_bytes: int) -> SimpleNamespace:
+    return SimpleNamespace(f_bavail=free_bytes, f_frsize=1, f_files=0)
+
+
+def _token(number: int) -> str:
+    return f"{number:032x}"
+
+
+def test_a_copy_is_served_and_then_its_room_is_free(tmp_path: Path) -> None:
+    """Scenario 97: the generation of now is copied, and nothing stays once it was read."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        exchange = await served.ask(FakeExchange(N2, _token(1)))
+        assert exchange.body == COPY
+        assert exchange.size_bytes == len(COPY)
+        assert served.reader.refreshed == 1
+        assert list(served.directory.iterdir()) == []
+
+    asyncio.run(run())
+
+
+def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
+    """Design 7: resumable: one copy is made, and its rest is read by offset."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        first = FakeExchange(N2, _token(1), cut_after=2_000_000)
+        with pytest.raises(PeerUnreachable):
+            await served.ask(first)
+        rest = await served.ask(FakeExchange(N2, _token(1), offset=len(first.body)))
+        assert first.body + rest.body == COPY
+        assert served.reader.copies == 1
+
+    asyncio.run(run())
+
+
+def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> None:
+    """Scenario 57: a target that dies or is wiped in each fetch does not fill the disk, nor lock itself out."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        for number in range(5):
+            with pytest.raises(PeerUnreachable):
+                await served.ask(
+                    FakeExchange(NodeId(f"n2@{number // 2:016x}"), _token(number), cut_after=0)
+                )
+            assert len(list(served.directory.iterdir())) == 1
+        # Another member's is not touched.
+        with pytest.raises(PeerUnreachable):
+            await served.ask(FakeExchange(N3, _token(9), cut_after=0))
+        assert len(list(served.directory.iterdir())) == 2
+
+    asyncio.run(run())
+
+
+def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Path) -> None:
+    """Scenario 57: two of them kept every other member waiting for ten minutes."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        for node in (N2, N3):
+            with pytest.raises(PeerUnreachable):
+                await served.ask(FakeExchange(node, _token(1), cut_after=0))
+        fourth = NodeId("n4@0000000000000004")
+        with pytest.raises(Unavailable, match="too many"):
+            await served.ask(FakeExchange(fourth, _token(1)))
+        served.clock.advance(SNAPSHOT_KEPT_S / 5)
+        assert (await served.ask(FakeExchange(fourth, _token(1)))).body == COPY
+
+    asyncio.run(run())
+
+
+def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
+    """P18: a member that never comes back holds no room."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        served.server.remove_leftovers()
+        for number in range(2):
+            stale = served.directory / f"gone{number}@0000000000000009.{_token(number)}"
+            stale.write_bytes(b"old")
+            os.utime(stale, (1.0, 1.0))
+        exchange = await served.ask(FakeExchange(N2, _token(1)))
+        assert exchange.body == COPY
+        assert list(served.directory.iterdir()) == []
+
+        with pytest.raises(PeerUnreachable):
+            await served.ask(FakeExchange(N2, _token(2), cut_after=0))
+        await served.server.remove_unread()
+        assert len(list(served.directory.iterdir())) == 1
+        served.clock.advance(SNAPSHOT_KEPT_S + 1)
+        await served.server.remove_unread()
+        assert list(served.directory.iterdir()) == []
+
+        ahead = served.directory / f"{N2}.{_token(3)}"
+        ahead.write_bytes(b"read before the clock was set back")
+        os.utime(ahead, (0, served.clock.wall_ms() / 1000 + SNAPSHOT_KEPT_S + 1))
+        await served.server.remove_unread()
+        assert not ahead.exists()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("token", ["", "x" * 32, "../" + "0" * 29, "0" * 31, "0" * 33])
+def test_a_token_is_a_token(tmp_path: Path, token: str) -> None:
+    """P20: no file is reached by its name."""
+
+    async def run() -> None:
+        exchange = await Served(tmp_path).ask(FakeExchange(N2, token))
+        assert exchange.status is Status.BAD_REQUEST
+
+    asyncio.run(run())
+
+
+def test_a_copy_leaves_the_floor_of_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Design 11: journal and catalog share the disk. Below the reserve, where writes are refused, members still heal."""
+    free = FLOOR + len(COPY) - 1
+
+    async def run() -> None:
+        nonlocal free
+        served = Served(tmp_path)
+        monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
+        with pytest.raises(Unavailable, match="no room"):
+            await served.ask(FakeExchange(N2, _token(1)))
+        assert list(served.directory.iterdir()) == []
+        with pytest.raises(Unavailable, match="no room"):
+            await _fetcher(tmp_path, FakePeers()).fetch(N2)
+        free += 1
+        assert (await served.ask(FakeExchange(N2, _token(1)))).body == COPY
+        await _fetcher(tmp_path, FakePeers()).fetch(N2)
+
+    asyncio.run(run())
+
+
+# --- the fetching side ----------------------------------------------------------------------------
+class FakePeers:
+    """A peer that serves ``COPY``; each entry of ``cuts`` breaks one answer off after so many bytes."""
+
+    def __init__(self, *cuts: int) -> None:
+        self.cuts = list(cuts)
+        self.offsets: list[int] = []
+        self.has_copy = True
+
+    @asynccontextmanager
+    async def call(
+        self, peer: PeerAddress, method: str, target: str, *, answer_s_max: float
+    ) -> AsyncIterator[Any]:
+        if not self.has_copy:
+            raise NotHere("gone")
+        offset = int(target.partition("offset=")[2])
+        self.offsets.append(offset)
+        cut = self.cuts.pop(0) if self.cuts else 1 << 40
+
+        class Head:
+            size_bytes = len(COPY)
+
+        class Answer:
+            head = Head()
+
+            async def body(self) -> AsyncIterator[tuple[memoryview, int]]:
+                for at in range(offset, len(COPY), 500_000):
+                    if at >= cut:
+                        raise PeerUnreachable("cut")
+                    yield memoryview(COPY)[at : at + 500_000], 0
+                if cut == len(COPY):  # all arrived but the end
+                    raise PeerUnreachable("cut")
+
+        yield Answer()
+
+
+class OneMember:
+    def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
+        return tuple(PeerAddress(node=n, address="a:1") for n in nodes if n == N2)
+
+
+async def _sound(_: Path) -> None:
+    return
+
+
+async def _damaged(_: Path) -> None:
+    raise Unavailable("damaged")
+
+
+def _fetcher(
+    directory: Path, peers: FakePeers, verify: Callable[[Path], Awaitable[None]] = _sound
+) -> SnapshotFetcher:
+    return SnapshotFetcher(
+        directory,
+        floor_bytes=FLOOR,
+        members=cast(MemberAddresses, OneMember()),
+        peers=cast(PeerClient, peers),
+        ids=ManualIds(),
+        verify=verify,
+        on_fatal=_die,
+    )
+
+
+@pytest.mark.parametrize(
+    ("cuts", "offsets"),
+    [
+        ((), [0]),
+        ((1_000_000, 0, 2_500_000), [0, 1_000_000, 1_000_000, 2_500_000]),
+        ((len(COPY),), [0]),
+        ((*[500_000] * 5, *[1_000_000] * 5), [0, *[500_000] * 5, *[1_000_000] * 5]),
+    ],
+    ids=["whole", "three cuts", "only the end lost", "many cuts on a long way"],
+)
+def test_a_fetch_resumes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cuts: tuple[int, ...], offsets: list[int]
+) -> None:
+    """Design 7: what arrived is not asked for again."""
+    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    peers = FakePeers(*cuts)
+    values = asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
+
+    assert Path(values["path"]).read_bytes() == COPY
+    assert peers.offsets == offsets
+
+
+def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P14: no half copy stays; a leftover of a dead process goes with the next fetch."""
+    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    directory = tmp_path / "incoming"
+    directory.mkdir()
+    (directory / "leftover").write_bytes(b"x")
+    gone = FakePeers()
+    gone.has_copy = False
+    for peers in (FakePeers(*[0] * 8), gone):
+        with pytest.raises(Unavailable):
+            asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
+        assert list(directory.iterdir()) == []
+    with pytest.raises(Unavailable):
+        asyncio.run(_fetcher(tmp_path, FakePeers()).fetch(N3))
+    with pytest.raises(Unavailable):
+        asyncio.run(_fetcher(tmp_path, FakePeers(), _damaged).fetch(N2))
+    assert list(directory.iterdir()) == []
+
+
+def test_a_catalog_that_was_wiped_is_not_made_again(tmp_path: Path) -> None:
+    """P13: with something in it and no identity, the next start would take the directory for a stranger's."""
+    wiped = tmp_path / "catalog"
+    with pytest.raises(FileNotFoundError):
+        asyncio.run(_fetcher(wiped, FakePeers()).fetch(N2))
+    Served(wiped)
+
+    assert not wiped.exists()
+
+
+def test_a_cancelled_fetch_writes_into_no_other_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P1: the thread goes on, and the number of a closed descriptor is given to the next file."""
+    entered, released, plain = threading.Event(), threading.Event(), os.pwrite
+
+    def late_write(descriptor: int, data: bytes, offset: int) -> int:
+        entered.set()
+        released.wait(20)
+        return plain(descriptor, data, offset)
+
+    async def run() -> list[int]:
+        task = asyncio.ensure_future(_fetcher(tmp_path, FakePeers()).fetch(N2))
+        await asyncio.to_thread(entered.wait, 20)
+        for _ in range(3):  # the core says so with every heartbeat
+            task.cancel()
+            await asyncio.wait((task,), timeout=0.03)
+        others = [os.open(tmp_path / "other", os.O_WRONLY | os.O_CREAT) for _ in range(8)]
+        released.set()
+        await asyncio.wait((task,))
+        return others
+
+    monkeypatch.setattr(os, "pwrite", late_write)
+    for descriptor in asyncio.run(run()):
+        os.close(descriptor)
+
+    assert (tmp_path / "other").read_bytes() == b""
+
+
+def test_who_has_no_room_does_not_have_copy_after_copy_made(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Scenario 37: the leader wrote its whole catalog every few seconds, for as long as a follower's disk was full."""
+    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    free, peers = FLOOR + len(COPY) - 1, FakePeers()
+    monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
+    fetcher = _fetcher(tmp_path, peers)
+
+    async def run() -> None:
+        nonlocal free
+        for _ in range(5):
+            with pytest.raises(Unavailable, match="no room"):
+                await fetcher.fetch(N2)
+        assert len(peers.offsets) == 1
+        free += 1
+        await fetcher.fetch(N2)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("side", ["served", "fetched"])
+def test_an_io_error_in_a_copy_ends_the_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, side: str
+) -> None:
+    """Scenario 40; P19: it was tried again for ever, and nobody scrubbed that disk."""
+
+    def fail(*_: object) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr(FakeReader, "copy_snapshot", fail)
+
+    async def run() -> None:
+        if side == "served":
+            await Served(tmp_path).ask(FakeExchange(N2, _token(1)))
+        else:
+            await _fetcher(tmp_path, FakePeers()).fetch(N2)
+
+    with pytest.raises(FatalStop) as stop:
+        asyncio.run(run())
+    assert stop.value.exit_code == EXIT_DISK
+
+
+def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
+    """Scenario 40: its errors have no number."""
+
+    def copyfd(*_: object, **__: object) -> None:
+        raise LmdbError(f"mdb_env_copyfd2: {os.strerror(errno.EIO)}")
+
+    with pytest.raises(OSError, match="copyfd") as raised:
+        copy_environment(cast(Any, SimpleNamespace(copyfd=copyfd)), tmp_path / "copy")
+    assert raised.value.errno == errno.EIO
+
+
+def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
+    """One rotten record of the peer does not spread by copy; a truncated file kills only a child."""
+    store = CatalogStore.create(tmp_path / "catalog", formation())
+    run(store, Log(), CreateBucket(access_key=ROOT, bucket="precious", created_ms=1))
+    store.copy_snapshot(tmp_path / "copy")
+    store.close()
+    asyncio.run(verify_in_child(tmp_path / "copy"))
+    data = (tmp_path / "copy").read_bytes()
+    at = data.rfind(b"precious")
+    for damaged in (
+        data[:at] + b"P" + data[at + 1 :],
+        data[: len(data) // 2],
+        b"",
+        bytes(len(data)),
+    ):
+        (tmp_path / "copy").write_bytes(damaged)
+        with pytest.raises(Unavailable, match="damaged"):
+            asyncio.run(verify_in_child(tmp_path / "copy"))
+
+
+def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
+    """To make room: no member could be healed from here any more, and the quarantine was never tidied."""
+
+    async def run() -> None:
+        served = Served(tmp_path)
+        served.server.remove_leftovers()
+        served.directory.rmdir()
+        await served.server.remove_unread()
+        assert (await served.ask(FakeExchange(N2, _token(1)))).body == COPY
+
+    asyncio.run(run())
+
+
+def test_a_copy_is_synced_while_it_is_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader's journal waited for a second behind one sync of 430 MiB, which cost an election."""
+    synced = threading.Event()
+    monkeypatch.setattr(os, "fdatasync", lambda _: synced.set())
+
+    def copyfd(descriptor: int, **_: object) -> None:
+        os.ftruncate(descriptor, COPY_SYNC_BYTES)
+        assert synced.wait(5)
+
+    copy_environment(cast(Any, SimpleNamespace(copyfd=copyfd)), tmp_path / "copy")
+
+
+def test_a_copy_is_synced_while_it_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    monkeypatch.setattr(snapshot_transfer, "COPY_SYNC_BYTES", 1_000_000)
+    monkeypatch.setattr(os, "fdatasync", lambda file: sizes.append(os.fstat(file).st_size))
+
+    asyncio.run(_fetcher(tmp_path, FakePeers()).fetch(N2))
+
+    assert sizes == [1_000_000, 2_000_000, 3_000_000]
