@@ -27,6 +27,7 @@ _NODE_FLAGS = (
     ("gateways", "N", "gateway processes (default: one per core, at most 4)"),
     ("memory-bytes", "SIZE", "what this node may take, such as 1GiB (default: all it is given)"),
     ("scrub-bytes-s", "SIZE", "how fast the paced scrub re-reads blobs (default 10MiB)"),
+    ("resync-bytes-s", "SIZE", "rate limit of resync, per second (default 128MiB)"),
     ("s3-tls-cert", "FILE", "certificate chain for HTTPS"),
     ("s3-tls-key", "FILE", "its private key"),
     ("region", "NAME", "the cluster's region (default: report us-east-1, accept any)"),

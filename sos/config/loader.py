@@ -367,6 +367,7 @@ def _assemble_node(draft: _Draft, *, cores: int) -> NodeConfig | None:
         gateways=values["node.gateways"] or gateways_for(memory, cores),
         memory_bytes=memory,
         scrub_bytes_s=values["node.scrub_bytes_s"],
+        resync_bytes_s=values["node.resync_bytes_s"],
         join=join,
     )
 

@@ -18,6 +18,7 @@ from sos.base.limits import (
     GIB,
     JOURNAL_KEPT_BYTES_MIN,
     JOURNAL_SEGMENT_BYTES,
+    MIB,
     ORPHAN_AGE_S_MIN,
     SCRUB_BYTES_S,
     UNLINK_DELAY_S,
@@ -75,6 +76,7 @@ class NodeConfig:
     gateways: int
     memory_bytes: int = 4 * GIB  # what its processes may take together
     scrub_bytes_s: int = SCRUB_BYTES_S  # how fast the paced scrub reads
+    resync_bytes_s: int = 128 * MIB  # the rate limit of resync
     join: tuple[Address, ...] = ()  # node addresses of a cluster to be admitted to
 
 
@@ -293,6 +295,7 @@ def from_plain(plain: Mapping[str, Any]) -> Config:
             gateways=node["gateways"],
             memory_bytes=node["memory_bytes"],
             scrub_bytes_s=node["scrub_bytes_s"],
+            resync_bytes_s=node["resync_bytes_s"],
             join=tuple(Address(**row) for row in node["join"]),
         ),
         s3=S3Config(**s3),

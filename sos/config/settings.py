@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any, Final
 
-from sos.base.limits import SCRUB_BYTES_S
+from sos.base.limits import MIB, SCRUB_BYTES_S
 from sos.base.text_input import BYTE_ORDER_MARK, split_list
 from sos.config.model import (
     NAME_PATTERN,
@@ -181,6 +181,7 @@ SETTINGS: Final = (
     _setting("node.gateways", "gateways", _parse_gateways, None),
     _setting("node.memory_bytes", "memory-bytes", _parse_size, None),
     _setting("node.scrub_bytes_s", "scrub-bytes-s", _parse_rate, SCRUB_BYTES_S),
+    _setting("node.resync_bytes_s", "resync-bytes-s", _parse_rate, 128 * MIB),
     _setting("s3.listen", "s3", parse_http_listener, Address(host="127.0.0.1", port=9000)),
     _setting("s3.region", "region", _parse_region, None),
     _setting("s3.any_region", "s3-any-region", _parse_bool, None),
