@@ -109,6 +109,49 @@ class Links(Protocol):
         ...
 
 
+class RaftListener:
+    """The calls that ``RaftNode`` makes to the process around it, all in the tick thread.
+
+    The owner subclasses it and passes an instance to ``RaftNode``, whose constructor calls none of
+    the methods. The defaults describe a node with no event loop and an unlimited disk.
+    """
+
+    def schedule_tick(self) -> None:
+        """Call ``RaftNode.tick`` soon. Requested at most once between two ticks."""
+
+    def schedule_tick_after(self, delay_s: float, /) -> None:
+        """Call ``RaftNode.tick`` in ``delay_s`` seconds, when paced replication can continue."""
+
+    def on_app_message(self, peer: NodeId, payload: bytes, /) -> None:
+        """Handle a payload that ``peer`` sent with ``RaftNode.send_app``."""
+
+    def on_need_snapshot(self, leader: NodeId, first_index: int, /) -> None:
+        """Fetch a snapshot: this node needs entries that the leader's log no longer has."""
+
+    def flush_results(self) -> None:
+        """Send the buffered proposal results now, before the state machine's commit blocks."""
+
+    def may_elect(self, last_index: int, last_term: int, /) -> bool:
+        """Whether this node may campaign with, or grant a pre-vote to, a log that ends there."""
+        return True
+
+    def free_bytes(self) -> int:
+        """Free disk space, which is compared with the thresholds in ``RaftSettings``."""
+        return 1 << 62
+
+    def has_apply_space(self) -> bool:
+        """Whether the state machine's disk has space for the next batch of entries."""
+        return True
+
+    def is_slow_to_apply(self, payload: bytes, /) -> bool:
+        """Whether ``payload`` takes longer to apply than the state machine takes to commit.
+
+        Such an entry is committed at once. If it were batched with later entries, the next reader
+        would wait for all of that work.
+        """
+        return False
+
+
 class RefusedReason(Enum):
     """Why a proposal has certainly no effect, now or later."""
 

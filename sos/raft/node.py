@@ -21,6 +21,7 @@ from sos.raft.api import (
     NodeId,
     PeerStatus,
     ProposeDone,
+    RaftListener,
     RaftSettings,
     Refused,
     RefusedReason,
@@ -59,6 +60,7 @@ class RaftNode:
         links: Links,
         clock: Clock,
         ids: IdSource,
+        listener: RaftListener | None = None,
         settings: RaftSettings | None = None,
         installed_at: SnapshotPoint | None = None,
         recovered: MemberList | None = None,
@@ -69,17 +71,16 @@ class RaftNode:
         Raises: StartRefused, LogDetached.
         """
         self.self_id = self_id
-        self.wake: Callable[[], None] = _nothing
-        self.wake_after: Callable[[float], None] = _ignore
-        # Asked with the last (index, term) of a log before this node campaigns with it, or grants it a pre-vote.
-        self.may_elect: Callable[[int, int], bool] = lambda _index, _term: True
-        self.on_app: Callable[[NodeId, bytes], None] = _drop_app
-        self.on_need_snapshot: Callable[[NodeId, int], None] = _drop_need
-        # Proposers gather what ``done`` told them; this has them send it.
-        self.flush_results: Callable[[], None] = _nothing
-        self.room_bytes: Callable[[], int] = _unlimited  # free bytes of the disk; see RaftSettings
-        self.has_apply_room: Callable[[], bool] = _always  # for what is applied next
-        self.is_laborious: Callable[[bytes], bool] = lambda _: False  # see ``Applying``
+        listener = listener or RaftListener()
+        self.wake: Callable[[], None] = listener.schedule_tick
+        self.wake_after: Callable[[float], None] = listener.schedule_tick_after
+        self.may_elect: Callable[[int, int], bool] = listener.may_elect
+        self.on_app: Callable[[NodeId, bytes], None] = listener.on_app_message
+        self.on_need_snapshot: Callable[[NodeId, int], None] = listener.on_need_snapshot
+        self.flush_results: Callable[[], None] = listener.flush_results
+        self.room_bytes: Callable[[], int] = listener.free_bytes
+        self.has_apply_room: Callable[[], bool] = listener.has_apply_space
+        self.is_laborious: Callable[[bytes], bool] = listener.is_slow_to_apply
         self._settings = settings = settings or RaftSettings()
         self._log = journal
         self._machine = machine
@@ -633,28 +634,3 @@ def _finish_install(log: Log, point: SnapshotPoint) -> None:
     if point.term > log.getCurrentTerm():
         log.setCurrentTerm(point.term, None)  # first: a log must not be newer than the vote
     log.reset_to(list(point.entries))
-
-
-def _always() -> bool:
-    return True
-
-
-def _unlimited() -> int:
-    """Nobody watches the disk."""
-    return 1 << 62
-
-
-def _nothing() -> None:
-    """No loop yet, and no core."""
-
-
-def _ignore(after_s: float) -> None:
-    """No loop yet."""
-
-
-def _drop_app(peer: NodeId, payload: bytes) -> None:
-    """No core yet."""
-
-
-def _drop_need(peer: NodeId, index: int) -> None:
-    """No core yet."""
