@@ -2,10 +2,11 @@
 PARTS = lint type unit property sim crash compat integration hostile prove chaos mutants
 LOCK = .venv/bin/pip-compile --quiet --upgrade --generate-hashes --strip-extras --all-build-deps --allow-unsafe --no-header \
 	--no-emit-find-links --no-emit-index-url --no-emit-trusted-host
-.PHONY: help check demo bench lock $(PARTS)
+.PHONY: help check full demo bench lock $(PARTS)
 
 help:
-	@echo "make check         everything that continuous integration runs"
+	@echo "make check         lint, types and a sample of every test layer"
+	@echo "make full          everything that continuous integration runs"
 	@echo "make demo          three nodes on this machine"
 	@echo "make bench         figures beside baselines of the same run"
 	@echo "make lock          newest versions of all packages into the lock files (after make lint)"
@@ -13,6 +14,9 @@ help:
 
 check:
 	python3 scripts/check.py
+
+full:
+	python3 scripts/check.py --full
 
 demo:
 	python3 scripts/demo.py
@@ -25,4 +29,4 @@ lock:
 	$(LOCK) --extra dev --output-file requirements-dev.lock pyproject.toml
 
 $(PARTS):
-	python3 scripts/check.py $@
+	python3 scripts/check.py --full $@

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,13 +18,13 @@ from tests.support.faults.capabilities import missing, needs
 SECONDS: Final = float(os.environ.get("SOS_CHAOS_SECONDS", "20"))
 BIRTHS: Final = int(os.environ.get("SOS_CHAOS_BIRTHS", "1"))
 SEED: Final = int(os.environ.get("SOS_CHAOS_SEED", "1"))
-# What hurts most, in every run; of the others some each day, so that three weeks see all of them.
+# Every run injects the most damaging faults, and SOME others that SOS_CHAOS_SEED selects.
 ALWAYS: Final = ("kill-leader", "pause-leader", "cut-leader", "blackout")
 SOME: Final = 2
 
 
 def _kinds() -> list[str]:
-    """Those of ``SOS_CHAOS_FAULTS``, or of today, that this machine can make."""
+    """The faults named in ``SOS_CHAOS_FAULTS``, or a selection that this machine can inject."""
     if "SOS_CHAOS_FAULTS" in os.environ:
         return os.environ["SOS_CHAOS_FAULTS"].split()
     able = [
@@ -34,7 +33,7 @@ def _kinds() -> list[str]:
         if nemesis.nodes_min <= 3 and not any(missing(need) for need in nemesis.needs)
     ]
     others = [name for name in able if name not in ALWAYS]
-    first = int(time.time() // 86_400) * SOME
+    first = SEED * SOME
     turn = [others[(first + step) % len(others)] for step in range(SOME)]
     return [name for name in ALWAYS if name in able] + turn
 
