@@ -7,13 +7,14 @@ much. Replicas that other members send are counted, but not refused here: a node
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Final
 
 from sos.base.errors import QueueFull
 from sos.base.limits import BODY_IDLE_S_MAX, GIB, KIB, MIB
 from sos.blob.store.buffers import held_bytes
+from sos.host.memory_sizes import MemoryBudget
 
 # What an upload holds that waits for its turn (``sos/s3/http/upload_admission.py``): what a look at its socket brought, and a rest.
 _WAITING_BYTES: Final = 384 * KIB
@@ -25,21 +26,13 @@ class UploadRoom:
     """The uploads of one process share ``budget_bytes``; one alone always goes on."""
 
     def __init__(self, budget_bytes: int = GIB, held: Callable[[], int] = held_bytes) -> None:
-        self._budget_bytes = budget_bytes
+        self._budget = MemoryBudget(budget_bytes)
         self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)  # beyond it all wait
         self._held = held
-        self._uploads = 0
 
-    @contextmanager
-    def upload(self) -> Iterator[None]:
+    def upload(self) -> AbstractContextManager[None]:
         """For as long as an upload runs. Raises: QueueFull: there is no room for another one."""
-        if self._uploads and self._held() + self._uploads * _WAITING_BYTES > self._budget_bytes:
-            raise QueueFull("no memory is left for another upload")
-        self._uploads += 1
-        try:
-            yield
-        finally:
-            self._uploads -= 1
+        return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=self._held())
 
     async def wait(self, make_room: Callable[[], None]) -> None:
         """Until the next piece may be taken: disks and members are behind. ``make_room`` is called meanwhile, often.

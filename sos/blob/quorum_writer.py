@@ -28,11 +28,10 @@ from sos.blob.memory_budget import UploadRoom
 from sos.blob.replica_stream import Lane, Piece
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.slow_peers import Lateness
+from sos.blob.slow_peers import SlowPeers
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
-from sos.blob.straggler_limits import Laggards
 from sos.catalog.schema.model import BlobId, NodeId
 
 # Divides a block; large enough that frames and thread hops cost little.
@@ -74,9 +73,8 @@ class BlobWriter:
         self._is_named = is_named
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
-        self._lateness = Lateness(self._clock)
         self._room = room or UploadRoom()
-        self._laggards = Laggards(self._clock, room_bytes=self._room.held_bytes_max)
+        self._slow_peers = SlowPeers(self._clock, room_bytes=self._room.held_bytes_max)
         self._background: set[asyncio.Task[None]] = set()
 
     async def write(
@@ -94,7 +92,7 @@ class BlobWriter:
         """
         assert quorum >= 1
         upload = Upload(quorum=quorum, clock=self._clock, blob_id=blob_id)
-        with self._room.upload(), self._laggards.watching(upload):
+        with self._room.upload(), self._slow_peers.watching(upload):
             return await self._write(upload, chunks, members, quorum)
 
     async def _write(
@@ -112,7 +110,7 @@ class BlobWriter:
                 async for piece in pieces:
                     await upload.push(piece, self._window_bytes())
                     del piece  # else all uploads would wait for what each of them holds
-                    await self._room.wait(self._laggards.make_room)
+                    await self._room.wait(self._slow_peers.make_room)
             hit("put.replicate.sent")
             upload.finish()
             await upload.wait_for_quorum()
@@ -141,7 +139,7 @@ class BlobWriter:
     def _chosen(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
         """Members that are up and keep up, as far as that is a quorum; at worst all: one may just have come back."""
         up = [member for member in members if not self._peers.is_down(member)]
-        free = [member for member in up if not self._laggards.has_backlog(member.node)]
+        free = [member for member in up if not self._slow_peers.has_backlog(member.node)]
         return next((some for some in (free, up) if len(some) >= quorum), list(members))
 
     def _lane(self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]) -> Lane:
@@ -150,13 +148,13 @@ class BlobWriter:
         return Lane(member.node, lambda: self._peers.put(member, blob_id), changed, self._clock)
 
     def _window_bytes(self) -> int:
-        share_bytes = _WINDOWS_BYTES // self._laggards.uploads
+        share_bytes = _WINDOWS_BYTES // self._slow_peers.uploads
         return max(_WINDOW_BYTES_MIN, min(_WINDOW_BYTES_MAX, share_bytes))
 
     # --- after the answer -------------------------------------------------------------------------
     def is_slow(self, node: NodeId) -> bool:
         """Whether writes do not wait for ``node`` beyond their quorum."""
-        return self._peers.is_suspect(node) or self._lateness.is_late(node)
+        return self._peers.is_suspect(node) or self._slow_peers.is_late(node)
 
     def _leave_late(
         self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float, took_s: float
@@ -166,16 +164,16 @@ class BlobWriter:
         for lane in upload.lanes:
             if upload.holds(lane):
                 behind_s = lane.stored_at - quorum_at
-                self._lateness.finished(lane.node, behind_s=behind_s, write_s=took_s)
+                self._slow_peers.finished(lane.node, behind_s=behind_s, write_s=took_s)
             if lane.node != self._self_id and (lane.is_alive or lane.was_dropped):
                 self._peers.suspect(addresses[lane.node])
-            if lane.is_alive and self._laggards.linger(lane):
+            if lane.is_alive and self._slow_peers.linger(lane):
                 self._spawn(self._await_late(lane, upload, quorum_at))
 
     async def _await_late(self, lane: Lane, upload: Upload, quorum_at: float) -> None:
         await asyncio.wait((lane.task,), timeout=BLOB_DURABLE_S_MAX)
-        self._lateness.finished(lane.node, behind_s=self._clock.monotonic() - quorum_at)
-        self._laggards.ended(lane)
+        self._slow_peers.finished(lane.node, behind_s=self._clock.monotonic() - quorum_at)
+        self._slow_peers.ended(lane)
         if upload.holds(lane):
             self._on_late_holder(upload.blob_id, lane.node)
         else:

@@ -1,16 +1,64 @@
-"""Whoever copies blobs that nobody waits for asks for a turn before each piece."""
+"""Rate limits for background I/O: a token bucket, and the resync limit that is built on it.
+
+See docs/internals/blob-lifecycle.md, "Resync rate limit".
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Final
 
-Pace = Callable[[int], Awaitable[None]]  # waits for the turn of so many bytes
-Lull = Callable[[], Awaitable[None]]  # waits, briefly, for a moment in which no client does
+from sos.base.clock import Clock
+
+# Waits until the given number of bytes may be transferred.
+Throttle = Callable[[int], Awaitable[None]]
+
+# The bucket holds this many seconds of tokens. Longer bursts delay client requests.
+_BURST_S: Final = 0.01
+# Resync backs off while a blob read or write has been pending on this node's disk for this long.
+BACKOFF_AFTER_S: Final = 0.25
+BACKOFF_FACTOR: Final = 4
 
 
-async def at_once(size_bytes: int) -> None:
-    """No pace."""
+async def unthrottled(size_bytes: int) -> None:
+    """A ``Throttle`` that never waits."""
 
 
-async def any_moment() -> None:
-    """No clients."""
+class TokenBucket:
+    """Limits a byte rate to ``bytes_s``.
+
+    A caller may overdraw the bucket, so a request of any size passes. The next caller waits until
+    the debt is repaid.
+    """
+
+    def __init__(self, clock: Clock, bytes_s: float) -> None:
+        self._bytes_s = bytes_s
+        self._clock = clock
+        self._repaid_at = clock.monotonic() - _BURST_S
+
+    def reserve(self, size_bytes: int) -> float:
+        """Take ``size_bytes`` tokens and return the seconds to wait before using them."""
+        now = self._clock.monotonic()
+        begin = max(self._repaid_at, now - _BURST_S)
+        self._repaid_at = begin + size_bytes / self._bytes_s
+        return max(begin - now, 0.0)
+
+    async def take(self, size_bytes: int) -> None:
+        """Take ``size_bytes`` tokens and wait until they may be used."""
+        wait_s = self.reserve(size_bytes)
+        if wait_s > 0:
+            await asyncio.sleep(wait_s)
+
+
+def resync_throttle(bucket: TokenBucket, is_disk_behind: Callable[[float], bool]) -> Throttle:
+    """Return a throttle that runs at the bucket's rate, or a quarter of it while the disk lags.
+
+    ``is_disk_behind`` is ``BlobFiles.is_behind``.
+    """
+
+    async def throttle(size_bytes: int) -> None:
+        factor = BACKOFF_FACTOR if is_disk_behind(BACKOFF_AFTER_S) else 1
+        await bucket.take(size_bytes * factor)
+
+    return throttle

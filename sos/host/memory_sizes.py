@@ -3,15 +3,53 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from sos.base.errors import QueueFull
 from sos.base.limits import MIB, STREAMED_BYTES_MAX
 
 # Measured at rest: the supervisor with the core, and each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
 _GROUPS: Final = "/sys/fs/cgroup"
+
+
+class MemoryBudget:
+    """Counts the bytes that requests have reserved, against a limit."""
+
+    __slots__ = ("_limit_bytes", "free_bytes")
+
+    def __init__(self, limit_bytes: int) -> None:
+        self._limit_bytes = limit_bytes
+        self.free_bytes = limit_bytes  # Negative while the budget is overdrawn.
+
+    def take(self, size_bytes: int) -> None:
+        """Reserve ``size_bytes`` unconditionally. The caller must ``release`` them."""
+        self.free_bytes -= size_bytes
+
+    def release(self, size_bytes: int) -> None:
+        """Return bytes that ``take`` reserved."""
+        self.free_bytes += size_bytes
+
+    @contextmanager
+    def admit(self, size_bytes: int, what: str, *, other_bytes: int = 0) -> Iterator[None]:
+        """Reserve ``size_bytes`` for the duration of the block.
+
+        ``other_bytes`` is memory that counts against the limit but is tracked elsewhere. A request
+        is always admitted when nothing is reserved, so that even an oversized one can complete.
+
+        Raises: QueueFull, with ``what`` in its message, if the reservation does not fit.
+        """
+        if self.free_bytes < self._limit_bytes and size_bytes + other_bytes > self.free_bytes:
+            raise QueueFull(f"no memory is left for another {what}")
+        self.free_bytes -= size_bytes
+        try:
+            yield
+        finally:
+            self.free_bytes += size_bytes
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,12 +8,11 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import hashlib
-import mmap
 import os
 import struct
 from collections.abc import AsyncGenerator, Collection
 from contextlib import asynccontextmanager
-from typing import Final, NamedTuple
+from typing import Final
 
 from sos.host.memory_file import new_memory_file
 
@@ -21,62 +20,26 @@ _POLL_S: Final = 0.02
 _FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2): type, whence, start, length, pid
 
 
-class Word(NamedTuple):
-    """What a gateway tells of copies and clients, in seconds of the machine's monotonic clock; infinity: right now.
-
-    ``bytes_s``: the pace of copies that its clients bear.
-    """
-
-    copy_at: float
-    client_at: float
-    bytes_s: float
-
-
-_NUMBERS: Final = len(Word._fields)
-
-
 def new_memory(gateways: int) -> int:
     """A descriptor for ``Siblings`` of each of so many gateways. Raises: OSError."""
-    descriptor = new_memory_file("sos-siblings")
-    os.ftruncate(descriptor, gateways * _NUMBERS * struct.calcsize("d"))
-    return descriptor
+    return new_memory_file("sos-siblings")
 
 
 class Siblings:
     """Of gateway ``number``. Without ``memory`` it is the only one."""
 
-    def __init__(self, memory: int | None = None, number: int = 0) -> None:
+    def __init__(self, memory: int | None = None) -> None:
         self._ends: dict[bytes, asyncio.Event] = {}
-        self._own = number * _NUMBERS
         self._descriptor: int | None = None
-        self._others: list[int] = []
         if memory is not None:
             # Opened anew: locks belong to an open file, and all have inherited the same.
             self._descriptor = os.open(f"/proc/self/fd/{memory}", os.O_RDWR | os.O_CLOEXEC)
-            self._map = mmap.mmap(self._descriptor, 0)
-            self._numbers = memoryview(self._map).cast("d")
-            self._others = [at for at in range(0, len(self._numbers), _NUMBERS) if at != self._own]
 
     def close(self) -> None:
         """As the end of its process would."""
         if self._descriptor is not None:
-            self._numbers.release()
-            self._map.close()
             os.close(self._descriptor)
-            self._descriptor, self._others = None, []
-
-    @property
-    def exist(self) -> bool:
-        return bool(self._others)
-
-    def tell(self, word: Word) -> None:
-        """Only if they ``exist``. Each number by itself is never read half written."""
-        for at, number in enumerate(word, self._own):
-            self._numbers[at] = number
-
-    def heard(self) -> list[Word]:
-        """The last word of each other one; zeros from one that has not begun."""
-        return [Word._make(self._numbers[at : at + _NUMBERS]) for at in self._others]
+            self._descriptor = None
 
     @asynccontextmanager
     async def alone(self, keys: Collection[bytes]) -> AsyncGenerator[None, None]:

@@ -40,10 +40,6 @@ _BATCHES_MAX: Final = 2
 _AGAIN_MAX: Final = 32
 _REMEMBERED_MAX: Final = 100_000  # of them, for each member
 
-# Holders learn again how long their clients wait in peace (``courtesy``): the load may be another one by now.
-_CALM_EVERY_S: Final = 60.0
-_CALM_S: Final = 1.0
-
 Report = Callable[[dict[str, Any]], None]
 
 
@@ -182,12 +178,8 @@ class Resync:
         )
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
-                slots, loop = asyncio.Semaphore(_BATCHES_MAX), asyncio.get_running_loop()
-                calm_at = loop.time() + _CALM_EVERY_S
+                slots = asyncio.Semaphore(_BATCHES_MAX)
                 async for batch in batches:
-                    if loop.time() >= calm_at:
-                        await _be_calm(slots)
-                        calm_at = loop.time() + _CALM_EVERY_S
                     await slots.acquire()
                     asking = group.create_task(self._ask(found[0], batch, progress))
                     asking.add_done_callback(lambda _: slots.release())
@@ -298,15 +290,6 @@ class Resync:
                 yield blob
             if len(page) < _PAGE:
                 return
-
-
-async def _be_calm(slots: asyncio.Semaphore) -> None:
-    """Once all that was asked for is here, ask for nothing for a moment."""
-    for _ in range(_BATCHES_MAX):
-        await slots.acquire()
-    await asyncio.sleep(_CALM_S)
-    for _ in range(_BATCHES_MAX):
-        slots.release()
 
 
 async def _batches(

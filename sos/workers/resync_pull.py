@@ -34,7 +34,8 @@ from sos.catalog.schema.model import BlobId, NodeId
 
 if TYPE_CHECKING:
     from sos.base.telemetry import Metrics
-    from sos.blob.reader import BlobReader
+    from sos.blob.rate_limit import Throttle
+    from sos.blob.replica_pull import ReplicaPuller
     from sos.blob.rpc.batch_fetch import BundleReader
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogAccess
     from sos.service.peers import MemberAddresses
-    from sos.workers.throttle import Courtesy
 
 ROUTE: Final = "/pull"
 # Of the catalog at a time: a gateway answers nobody for the millisecond they take.
@@ -118,10 +118,10 @@ class Puller:
         access: CatalogAccess,
         members: MemberAddresses,
         files: BlobFiles,
-        reader: BlobReader,
+        replicas: ReplicaPuller,
         bundles: BundleReader,
         link: ReportingLink,
-        courtesy: Courtesy,
+        throttle: Throttle,
         metrics: Metrics,
         self_id: NodeId,
         on_missed: Callable[[BlobId], None],
@@ -132,14 +132,14 @@ class Puller:
         self._access = access
         self._members = members
         self._files = files
-        self._reader = reader
+        self._replicas = replicas
         self._bundles = bundles
         self._link = link
         self._pulled_blobs = metrics.counter(
             "sos_resync_pulled_blobs", "Blobs that this node got from other holders to keep."
         )
         self._pulled_bytes = metrics.counter("sos_resync_pulled_bytes", "Bytes of these blobs.")
-        self._courtesy = courtesy
+        self._throttle = throttle
         self._slots = asyncio.Semaphore(RESYNC_PARALLEL)
         self._slots_of_large = asyncio.Semaphore(RESYNC_PARALLEL_LARGE)
         self._slots_of_bundles = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
@@ -239,7 +239,7 @@ class Puller:
             copied = await self._bundles.pull(
                 group.sources,
                 [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
-                pace=self._courtesy.take,
+                throttle=self._throttle,
             )
         came = [named for named in group.blobs if named.record.blob in copied]
         self._count(came, size_bytes=sum(record.size_bytes for record, _ in came))
@@ -254,14 +254,14 @@ class Puller:
 
         slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._slots_of_large
         async with slots:
-            await self._courtesy.take(RESYNC_BLOB_BYTES)
+            await self._throttle(RESYNC_BLOB_BYTES)
             try:
-                copied = await self._reader.pull(
+                copied = await self._replicas.pull(
                     blob_id=record.blob,
                     size_bytes=record.size_bytes,
                     crc64=record.crc64,
                     holders=self._members.of(holders),
-                    pace=self._courtesy.take,
+                    throttle=self._throttle,
                     progress=came,
                 )
             except (Unavailable, Corruption, DiskFull) as error:

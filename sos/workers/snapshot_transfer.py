@@ -31,6 +31,7 @@ from sos.link.snapshot_progress import OWN_DISK_WORDS
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
+    from sos.blob.rate_limit import Throttle
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
     from sos.host.shared_memory import Siblings
     from sos.service.peers import MemberAddresses
     from sos.workers.resync import Report
-    from sos.workers.throttle import Courtesy
 
 ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # below DATA/catalog
@@ -71,7 +71,7 @@ class SnapshotServer:
         floor_bytes: int,
         reader: CatalogReader,
         clock: Clock,
-        courtesy: Courtesy,
+        throttle: Throttle,
         siblings: Siblings,
         restore_bodies: Callable[[], Awaitable[object]],
         on_fatal: Callable[[FatalStop], None],
@@ -87,7 +87,7 @@ class SnapshotServer:
         self._directory = directory / SERVED
         self._reader = reader
         self._clock = clock
-        self._courtesy = courtesy
+        self._throttle = throttle
         self._siblings = siblings
 
     def serve(self, server: PeerServer) -> None:
@@ -137,7 +137,7 @@ class SnapshotServer:
     async def _pieces(self, descriptor: int, offset: int) -> AsyncIterator[tuple[bytes, int]]:
         while piece := await asyncio.to_thread(os.pread, descriptor, BLOCK_BYTES, offset):
             self._touch(descriptor)  # a large one takes longer than an unread one is kept
-            await self._courtesy.take(len(piece))
+            await self._throttle(len(piece))
             yield piece, crc64nvme(piece)
             offset += len(piece)
 

@@ -17,7 +17,7 @@ import pytest
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, FatalStop
 from sos.base.limits import MIB
-from sos.blob.rate_limit import at_once
+from sos.blob.rate_limit import unthrottled
 from sos.blob.store.batch import SmallBlob
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import BEGUN, TEMPORARY, blob_path
@@ -32,7 +32,7 @@ _WRITER = """
 import asyncio, sys
 from sos.base import failpoints
 from sos.blob.store.files import BlobFiles
-from sos.blob.rate_limit import at_once
+from sos.blob.rate_limit import unthrottled
 from sos.catalog.schema.model import BlobId
 
 async def main() -> None:
@@ -329,7 +329,7 @@ def test_a_begun_copy_counts_as_the_disk_has_it(failing: str) -> None:
 
     async def next_life() -> bytes:
         async with _files(disk).create(BLOB, is_copy=True) as sink:
-            assert await sink.go_on(len(content), at_once) == len(content)
+            assert await sink.go_on(len(content), unthrottled) == len(content)
             return sink.crc64
 
     asyncio.run(one_life())

@@ -34,7 +34,7 @@ from sos.base.limits import (
 )
 from sos.blob import quorum_writer
 from sos.blob.quorum_writer import PIECE_BYTES, _pieces
-from sos.blob.rate_limit import Pace, at_once
+from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc import client as peer_client
 from sos.blob.rpc.batch_fetch import BundleReader, BundleServer, WantedBlob
 from sos.blob.rpc.client import PeerClient
@@ -1007,7 +1007,7 @@ def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
 
         assert await made[2].read(written, []) == data
         for node in made:
-            copied = await node.reader.pull(
+            copied = await node.puller.pull(
                 blob_id=blob(1), size_bytes=SIZE, crc64=written.crc64, holders=[]
             )
             assert copied == SIZE
@@ -1038,7 +1038,7 @@ def test_a_disk_that_reads_again_gives_its_copy_back(
             await until(lambda: set(node.lost) == {blob(1)})
 
         assert await node.read(written, []) == data
-        copied = await node.reader.pull(
+        copied = await node.puller.pull(
             blob_id=blob(1), size_bytes=SIZE, crc64=written.crc64, holders=[]
         )
         assert copied == SIZE
@@ -1147,7 +1147,7 @@ def test_pull(tmp_path: Path) -> None:
         holders = [node.address for node in made[:2]]
         for wanted in (SIZE, 0):
             told: list[int] = []
-            copied = await made[2].reader.pull(
+            copied = await made[2].puller.pull(
                 blob_id=blob(1),
                 size_bytes=SIZE,
                 crc64=written.crc64,
@@ -1160,7 +1160,7 @@ def test_pull(tmp_path: Path) -> None:
                 await node.stop_serving()
         assert len(await made[2].read(written, [made[2]])) == SIZE
         with pytest.raises(Unavailable):
-            await made[2].reader.pull(
+            await made[2].puller.pull(
                 blob_id=blob(2), size_bytes=5, crc64=bytes(8), holders=holders
             )
         assert made[2].stored() == [blob(1).hex()]
@@ -1176,13 +1176,13 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
         size = 12 * MIB + 5
         stored = await source.put(blob(1), body(size))
 
-        async def pull(pace: Pace = at_once) -> int:
-            return await target.reader.pull(
+        async def pull(throttle: Throttle = unthrottled) -> int:
+            return await target.puller.pull(
                 blob_id=blob(1),
                 size_bytes=size,
                 crc64=stored.crc64,
                 holders=[source.address],
-                pace=pace,
+                throttle=throttle,
                 progress=told.append,
             )
 
@@ -1224,7 +1224,7 @@ def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size:
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
         assert not await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
         await source.stop_serving()
-        copied = await target.reader.pull(
+        copied = await target.puller.pull(
             blob_id=blob(1), size_bytes=size, crc64=stored.crc64, holders=[source.address]
         )
 
@@ -1244,12 +1244,12 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
         stored = [await source.put(blob(number), data) for number in range(1, 7)]
         first_is_sent, turns = asyncio.Event(), iter((True, False))
 
-        async def pace(_: int) -> None:
+        async def throttle(_: int) -> None:
             if not next(turns):
                 first_is_sent.set()
                 await asyncio.Future()
 
-        BundleServer(source.files, pace=pace).serve(source.server)
+        BundleServer(source.files, throttle=throttle).serve(source.server)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         pulling = asyncio.create_task(bundles.pull([source.address], wanted))
@@ -1271,7 +1271,7 @@ def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -
         source, target = made
         stored = await source.put(blob(1), body(3 * MIB))
         (target.path / BEGUN / blob(1).hex()).write_bytes(bytes(4 * MIB))
-        copied = await target.reader.pull(
+        copied = await target.puller.pull(
             blob_id=blob(1), size_bytes=3 * MIB, crc64=stored.crc64, holders=[source.address]
         )
         assert copied == 3 * MIB
@@ -1297,11 +1297,11 @@ def test_a_copy_that_lacks_only_its_name_is_no_damage(tmp_path: Path, is_taken: 
 
         async with target.files.create(blob(1), is_copy=True) as sink:
             if is_taken:
-                await sink.go_on(SIZE, at_once)
+                await sink.go_on(SIZE, unthrottled)
             with pytest.raises(Unavailable):
                 await target.read(written, [])
             if not is_taken:
-                await sink.go_on(SIZE, at_once)
+                await sink.go_on(SIZE, unthrottled)
             await sink.commit()
 
         assert await target.read(written, []) == data
@@ -1323,7 +1323,7 @@ def test_a_begun_copy_that_nobody_asks_for_goes(tmp_path: Path) -> None:
     run(tmp_path, 1, test)
 
 
-def _ends_after(blocks: int) -> Pace:
+def _ends_after(blocks: int) -> Throttle:
     """A copy that finds nobody any more after so many turns."""
     left = blocks
 
@@ -1347,7 +1347,7 @@ def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> N
         flip(target.file(blob(2)), 2 * MIB + 5)
 
         copied = [
-            await target.reader.pull(
+            await target.puller.pull(
                 blob_id=blob(n), size_bytes=3 * MIB, crc64=stored[n].crc64, holders=[source.address]
             )
             for n in stored
@@ -1364,22 +1364,15 @@ def test_copies_at_one_time_come_from_all_holders(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         *holders, target = made
-        asked: set[str] = set()
-
-        async def note(name: str, _: int) -> None:
-            asked.add(name)
-
-        for holder in holders:
-            holder.server._pace = partial(note, holder.id)
         ids = [BlobId(bytes([number]) + bytes(15)) for number in (1, 2)]
         for one in ids:
             written = await holders[0].write(one, body(SIZE), holders)
         addresses = [holder.address for holder in holders]
-        pull = partial(target.reader.pull, size_bytes=SIZE, crc64=written.crc64, holders=addresses)
+        pull = partial(target.puller.pull, size_bytes=SIZE, crc64=written.crc64, holders=addresses)
 
         await asyncio.gather(*(pull(blob_id=one) for one in ids))
 
-        assert asked == {holder.id for holder in holders}
+        assert all(holder.throttled for holder in holders)
 
     run(tmp_path, 3, test)
 
@@ -1531,13 +1524,13 @@ def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Pa
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         paced: list[int] = []
 
-        async def pace(size_bytes: int) -> None:
+        async def throttle(size_bytes: int) -> None:
             paced.append(size_bytes)
 
         first, second, alone = await asyncio.gather(
-            bundles.pull([source.address], wanted[:2], pace=pace),
-            bundles.pull([source.address], wanted, pace=pace),
-            target.reader.pull(**wanted[0]._asdict(), holders=[source.address]),
+            bundles.pull([source.address], wanted[:2], throttle=throttle),
+            bundles.pull([source.address], wanted, throttle=throttle),
+            target.puller.pull(**wanted[0]._asdict(), holders=[source.address]),
         )
 
         assert first == {blob(1), blob(2)}
@@ -1642,7 +1635,7 @@ def test_bundles_go_round_a_holder_that_yields_to_its_clients(tmp_path: Path) ->
             is_asked.set()
             await asyncio.Future()
 
-        BundleServer(slow.files, pace=never).serve(slow.server)
+        BundleServer(slow.files, throttle=never).serve(slow.server)
         BundleServer(fast.files).serve(fast.server)
         wanted = []
         for number in range(1, 4):
@@ -1692,14 +1685,14 @@ def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, si
         source, other, target = made
         written = await source.write(blob(1), body(size), [source, other])
         assert await target.read(written, [source]) == body(size)
-        assert source.lulls == 0
+        assert source.throttled == []
         can_bypass = _leaves_cache(source.file(blob(1)))
 
-        await target.reader.pull(
+        await target.puller.pull(
             blob_id=blob(1), size_bytes=size, crc64=written.crc64, holders=[source.address]
         )
 
-        assert source.lulls == 2
+        assert source.throttled == [size]
         if not can_bypass:
             pytest.skip("this file system cannot do without the page cache")
         assert not _is_cached(source.file(blob(1)))
@@ -1716,12 +1709,14 @@ def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) ->
         source, target = made
         stored = await source.put(blob(1), body(size))
         can_bypass = _leaves_cache(source.file(blob(1)))
-        BundleServer(source.files, lull=source.lull).serve(source.server)
+        BundleServer(source.files, throttle=source.throttle).serve(source.server)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
 
         await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
 
-        assert source.lulls == 2, "before it is read, and before it is sent"
+        assert source.throttled == [
+            16 + size + RESYNC_BLOB_BYTES
+        ]  # The id, the data, the surcharge.
         cached = [_is_cached(node.file(blob(1))) for node in made]
         assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
         if not can_bypass:

@@ -17,8 +17,8 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.limits import GIB, MIB
-from sos.blob import reader as fetch
-from sos.blob import straggler_limits
+from sos.blob import block_fetch as fetch
+from sos.blob import slow_peers
 from sos.blob.fanout import Upload
 from sos.blob.memory_budget import UploadRoom
 from sos.blob.replica_stream import Lane, Piece
@@ -153,7 +153,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
 
     async def test() -> None:
         clock, turns = ManualClock(), asyncio.Semaphore(0)
-        watch = straggler_limits.Laggards(clock, room_bytes=16 * MIB)
+        watch = slow_peers.SlowPeers(clock, room_bytes=16 * MIB)
         upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
             upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved, clock))
@@ -234,14 +234,14 @@ def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Scenario 34: nobody waits for its answers, so nothing else would bound what it gathers."""
-    monkeypatch.setattr(straggler_limits, "_BACKLOG_S", 0.0)
+    monkeypatch.setattr(slow_peers, "_BACKLOG_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         with _stalled(made[2], monkeypatch):
-            for number in range(3 * straggler_limits.BACKLOG_BLOBS):
+            for number in range(3 * slow_peers.BACKLOG_BLOBS):
                 await made[0].write(blob(number), body(100_000), made)
         await made[0].writer.close()
-        assert sum(node == made[2].id for _, node in made[0].late) == straggler_limits.BACKLOG_BLOBS
+        assert sum(node == made[2].id for _, node in made[0].late) == slow_peers.BACKLOG_BLOBS
 
         await made[0].write(blob(99), body(100_000), made)
         await until(made[2].file(blob(99)).exists)

@@ -21,7 +21,6 @@ from sos.cluster.health.status import formed_status
 from sos.node.gateway import UseCases
 from sos.service.catalog_client import ADMISSION, Admission
 from sos.service.requests import Target
-from sos.workers.throttle import Courtesy
 from tests.support.crash.calls import Run
 from tests.support.node_sim.clients import BUCKET
 from tests.support.node_sim.cluster import ACCESS_KEY
@@ -145,37 +144,6 @@ def test_small_copies_share_the_syncs_of_their_directories(
     run.until(cluster.is_whole)
 
     assert 1 <= len(synced) <= 8, synced
-
-
-@pytest.fixture
-def lulls(monkeypatch: pytest.MonkeyPatch) -> list[Courtesy]:
-    """Who waited for one, of the gateways that start after this."""
-    waited: list[Courtesy] = []
-    lull = Courtesy.lull
-
-    async def noted(courtesy: Courtesy) -> None:
-        waited.append(courtesy)
-        await lull(courtesy)
-
-    monkeypatch.setattr(Courtesy, "lull", noted)
-    return waited
-
-
-@pytest.mark.parametrize("size_bytes", [20 * KIB, 300 * KIB], ids=["bundled", "alone"])
-def test_holders_give_copies_in_lulls(lulls: list[Courtesy], run: Run, size_bytes: int) -> None:
-    """Decision 101, in whole gateways; what a client writes waits for none."""
-    cluster, (run.asked, _, target) = run.cluster, run.roles()
-    run.until(cluster.is_whole)
-    cluster.retire(target)
-    lulls.clear()
-    for number in range(2):
-        run.put(f"missed-{number}", size_bytes)
-    assert not lulls
-    cluster.machines[target.name] = target
-
-    run.until(cluster.is_whole)
-
-    assert lulls
 
 
 @pytest.mark.parametrize(("delay_s", "blocks_max"), [(0.0001, 2), (0.02, 8)], ids=["near", "far"])

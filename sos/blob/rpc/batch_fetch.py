@@ -23,8 +23,8 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOBS,
 )
 from sos.base.telemetry import log
-from sos.blob.rate_limit import Lull, Pace, any_moment, at_once
-from sos.blob.reader import least_busy
+from sos.blob.rate_limit import Throttle, unthrottled
+from sos.blob.replica_pull import least_busy
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.connection import deadline
 from sos.blob.rpc.exchange import PeerExchange
@@ -57,10 +57,9 @@ class BundleServer:
     ``POST /lacking`` takes ids, too, and answers with those of which there is no file here, good or bad.
     """
 
-    def __init__(self, files: BlobFiles, *, pace: Pace = at_once, lull: Lull = any_moment) -> None:
+    def __init__(self, files: BlobFiles, *, throttle: Throttle = unthrottled) -> None:
         self._files = files
-        self._pace = pace
-        self._lull = lull
+        self._throttle = throttle
 
     def serve(self, server: PeerServer) -> None:
         server.add_route("POST", ROUTE, partial(self._bundle, server))
@@ -78,7 +77,6 @@ class BundleServer:
         if received is None:
             return
         asked = split_ids(received)
-        await self._lull()
         found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
         given = {blob.blob_id for blob in found}
         for blob_id in asked:
@@ -91,8 +89,7 @@ class BundleServer:
     async def _pieces(self, found: Sequence[SmallBlob]) -> AsyncGenerator[tuple[Buffer, int], None]:
         for blobs in _by_piece(found):
             piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
-            await self._pace(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
-            await self._lull()
+            await self._throttle(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
             yield piece, crc64nvme(piece)
             # A socket takes the whole bundle, and clients would wait for all of it.
             await asyncio.sleep(0)
@@ -166,11 +163,15 @@ class BundleReader:
             return frozenset(split_ids(received))
 
     async def pull(
-        self, sources: Sequence[PeerAddress], wanted: Sequence[WantedBlob], *, pace: Pace = at_once
+        self,
+        sources: Sequence[PeerAddress],
+        wanted: Sequence[WantedBlob],
+        *,
+        throttle: Throttle = unthrottled,
     ) -> frozenset[BlobId]:
         """Those of ``wanted`` that were copied from one of ``sources``: each verified, and durable when this returns.
 
-        What is left out is here already, or begun, or must be asked for alone. ``pace``: waited for with what is asked for.
+        What is left out is here already, or begun, or must be asked for alone. ``throttle``: waited for with what is asked for.
 
         Raises: FatalStop.
         """
@@ -180,7 +181,7 @@ class BundleReader:
             by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
             if not by_id:
                 return frozenset()
-            await pace(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
+            await throttle(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
             # One of them may have died since they were chosen.
             return await self._copy(self.sources(sources) or sources, by_id)
 

@@ -29,7 +29,7 @@ from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.base.telemetry import Seldom, log
-from sos.blob.rate_limit import Lull, Pace, any_moment, at_once
+from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc.connection import Buffer, Connection, deadline
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
@@ -67,8 +67,7 @@ class PeerServer:
         is_named: Callable[[BlobId], bool],
         on_lost: Callable[[BlobId], None],
         admit: Admit = lambda _: None,
-        pace: Pace = at_once,
-        lull: Lull = any_moment,
+        throttle: Throttle = unthrottled,
         held_bytes_max: int = GIB,
         ids: IdSource | None = None,
         clock: Clock | None = None,
@@ -76,12 +75,11 @@ class PeerServer:
         """``is_named``: whether this node's catalog names a blob. ``on_lost``: a copy of ours is missing, or went to quarantine.
 
         ``admit``: the reason to refuse a proven member (an incarnation that a committed list removed), or ``None``.
-        ``pace``, ``lull``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
+        ``throttle``, ``lull``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
         replicas are refused while the disk is behind.
         """
         self._held_bytes_max = held_bytes_max
-        self._pace = pace
-        self._lull = lull
+        self._throttle = throttle
         self._files = files
         self._identity = identity
         self._is_named = is_named
@@ -250,8 +248,6 @@ class PeerServer:
     async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
         start = _number(exchange.query.get("start"), 0)
         is_copy = "copy" in exchange.query
-        if is_copy:
-            await self._lull()
         async with await self._open(
             blob_id, start, exchange.query.get("any"), is_copy=is_copy
         ) as file:
@@ -267,8 +263,7 @@ class PeerServer:
                     index = first
                     async for block in blocks:
                         if is_copy:
-                            await self._pace(len(block))
-                            await self._lull()
+                            await self._throttle(len(block))
                         yield block, file.block_crc(index)
                         index += 1
 

@@ -15,7 +15,7 @@ from typing import Final, Protocol, Self, runtime_checkable
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
 from sos.base.failpoints import hit
 from sos.base.limits import BLOCK_BYTES, MIB
-from sos.blob.rate_limit import Pace
+from sos.blob.rate_limit import Throttle
 from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
@@ -132,7 +132,7 @@ class BlobSink:
             ended_early = isinstance(error, asyncio.CancelledError | Unavailable)
             await self.abort(keeps=self._is_copy and ended_early)
 
-    async def go_on(self, size_bytes: int, pace: Pace) -> int:
+    async def go_on(self, size_bytes: int, throttle: Throttle) -> int:
         """Begin with what an earlier copy of the blob, of ``size_bytes``, left here; how many bytes: all, or whole blocks.
 
         They are read again, but against nothing: compare ``crc64`` before ``commit``. Raises: DamagedCopy, Unavailable.
@@ -145,7 +145,7 @@ class BlobSink:
         for index in range(block_count(kept)):
             count = block_size(kept, index)
             await self._in_thread(partial(self._read_again, count))
-            await pace(count // _READ_AGAIN_SHARE)
+            await throttle(count // _READ_AGAIN_SHARE)
         return kept
 
     async def write(self, data: Buffer, crc: int | None = None) -> None:

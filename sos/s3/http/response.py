@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB, STREAMED_BYTES_MAX
+from sos.host.memory_sizes import MemoryBudget
 from sos.s3.http.connection import WRITE_QUEUE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -44,25 +45,25 @@ class AnswerSender:
     """The streamed answers of one gateway."""
 
     def __init__(self, budget_bytes: int = STREAMED_BYTES_MAX) -> None:
-        self._left_bytes = budget_bytes
+        self._budget = MemoryBudget(budget_bytes)
         self._turns = asyncio.Semaphore(_TURNS)
-        self._unread_left_bytes = _UNREAD_BYTES_MAX
+        self._unread = MemoryBudget(_UNREAD_BYTES_MAX)
 
     async def send(self, stream: ByteStream, size_bytes: int, connection: Connection) -> None:
         """Write the ``size_bytes`` of ``stream``. Raises: ClientGone; whatever the stream raises."""
         share = min(size_bytes, _SHARE_BYTES)
         try:
-            if share > self._left_bytes:
+            if share > self._budget.free_bytes:
                 try:
                     if await self._send_by_turns(stream, share, connection):
                         return
                 finally:
                     connection.limit_unsent(0)
-            self._left_bytes -= share
+            self._budget.take(share)
             try:
                 await _send_at_full_speed(stream, connection, is_long=size_bytes > _SHARE_BYTES)
             finally:
-                self._left_bytes += share
+                self._budget.release(share)
         finally:
             connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
 
@@ -73,7 +74,7 @@ class AnswerSender:
             with self._piece_for(connection) as piece_bytes:
                 sent = await self._send_first(stream, connection, piece_bytes)
                 await connection.drain()
-        while share > self._left_bytes:
+        while share > self._budget.free_bytes:
             if self._turns.locked():
                 await stream.restart(sent)  # holds nothing while it waits
             with self._piece_for(connection) as piece_bytes:
@@ -90,15 +91,15 @@ class AnswerSender:
 
         It leaves up to two unread: the one that filled its queue, and what was there before.
         """
-        fair = self._unread_left_bytes // _UNREAD_PIECES
+        fair = self._unread.free_bytes // _UNREAD_PIECES
         piece_bytes = max(_PIECE_BYTES_MIN, min(_PIECE_BYTES, fair))
         connection.limit_queue(piece_bytes)
         connection.limit_unsent(_UNSENT_PIECES * piece_bytes)
-        self._unread_left_bytes -= 2 * piece_bytes
+        self._unread.take(2 * piece_bytes)
         try:
             yield piece_bytes
         finally:
-            self._unread_left_bytes += 2 * piece_bytes
+            self._unread.release(2 * piece_bytes)
 
     async def _send_first(
         self, stream: ByteStream, connection: Connection, piece_bytes: int

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import Executor
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
-from sos.base.errors import QueueFull
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
+from sos.host.memory_sizes import MemoryBudget
 
 _QUEUED_BYTES: Final = 32 * MIB  # received, and waiting for a turn, of all uploads
 _QUEUED_BYTES_MIN: Final = 128 * KIB  # of one; a look at the socket brings up to twice as much
@@ -30,8 +30,7 @@ class Intake:
         self.turns = asyncio.Semaphore(max(1, min(_TURNS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
-        self._documents_bytes = 0
-        self._documents_bytes_max = budget_bytes // _DOCUMENT_COPIES
+        self._documents = MemoryBudget(budget_bytes // _DOCUMENT_COPIES)
 
     @contextmanager
     def upload(self) -> Iterator[None]:
@@ -42,16 +41,9 @@ class Intake:
         finally:
             self._uploads -= 1
 
-    @contextmanager
-    def document(self, size_bytes: int) -> Iterator[None]:
+    def document(self, size_bytes: int) -> AbstractContextManager[None]:
         """For as long as a command waits that is as large as its document; one alone always may. Raises: QueueFull."""
-        if self._documents_bytes and self._documents_bytes + size_bytes > self._documents_bytes_max:
-            raise QueueFull("no memory is left for another document")
-        self._documents_bytes += size_bytes
-        try:
-            yield
-        finally:
-            self._documents_bytes -= size_bytes
+        return self._documents.admit(size_bytes, "document")
 
     @property
     def queue_bytes(self) -> int:

@@ -15,6 +15,7 @@ from sos.blob.fanout import WrittenBlob
 from sos.blob.memory_budget import UploadRoom
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
+from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress, PeerIdentity
 from sos.blob.rpc.server import PeerServer
@@ -61,14 +62,14 @@ class Node:
         self.lost: list[BlobId] = []
         self.late: list[tuple[BlobId, NodeId]] = []
         self.refused: dict[NodeId, str] = {}
-        self.lulls = 0  # how often one was waited for
+        self.throttled: list[int] = []  # Sizes that the server charged to its rate limit.
         self.server = PeerServer(
             self.files,
             self.identity,
             is_named=self.named.__contains__,
             on_lost=self.lost.append,
             admit=self.refused.get,
-            lull=self.lull,
+            throttle=self.throttle,
         )
         self.peers = PeerClient(self.identity)
         self.writer = self.new_writer()
@@ -80,13 +81,14 @@ class Node:
             members=lambda: self.members,
             on_lost=self.lost.append,
         )
+        self.puller = ReplicaPuller(self.files, self.reader.blocks, self_id=self.id)
         self._listener = listener()
         self.address = PeerAddress(
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
         )
 
-    async def lull(self) -> None:
-        self.lulls += 1
+    async def throttle(self, size_bytes: int) -> None:
+        self.throttled.append(size_bytes)
 
     def new_writer(
         self, *, room: UploadRoom | None = None, clock: Clock | None = None

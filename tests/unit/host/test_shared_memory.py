@@ -10,12 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.limits import RESYNC_BYTES_S_MAX, RESYNC_BYTES_S_MIN
 from sos.host.shared_memory import Siblings, new_memory
-from sos.workers.throttle import Courtesy
 from tests.unit.blob.test_files import Bed, blob
 from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
-from tests.unit.workers.test_throttle import Node, pieces_beside_a_client
 
 Pair = tuple[Siblings, Siblings]
 
@@ -23,28 +20,9 @@ Pair = tuple[Siblings, Siblings]
 @pytest.fixture
 def pair() -> Iterator[Pair]:
     memory = new_memory(2)
-    with closing(Siblings(memory, 0)) as one, closing(Siblings(memory, 1)) as two:
+    with closing(Siblings(memory)) as one, closing(Siblings(memory)) as two:
         os.close(memory)
         yield one, two
-
-
-def test_copies_yield_to_the_clients_of_a_sibling(pair: Pair) -> None:
-    """Connections are spread by chance: the one with the copies had no client, and went at full speed."""
-    node = Node()
-    node.courtesy = Courtesy(node.clock, siblings=pair[0])
-    node.copying = Courtesy(node.clock, siblings=pair[1])
-
-    assert node.serve(10, copies=False) == RESYNC_BYTES_S_MAX / 4
-    assert node.serve(5) == pytest.approx(RESYNC_BYTES_S_MAX)
-    # and what clients wait beside a sibling's copies is never taken for peace
-    assert node.serve(20, slower=3) == RESYNC_BYTES_S_MIN
-    node.clock.advance(1)
-    assert node.copying.allowed_bytes_s() == RESYNC_BYTES_S_MAX
-
-
-def test_copies_go_between_the_requests_of_a_sibling(pair: Pair) -> None:
-    """Decision 101: they share disk and processors."""
-    assert set(pieces_beside_a_client(waits_s=0.007, rests_s=0.013, pair=pair)) == {False}
 
 
 def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:

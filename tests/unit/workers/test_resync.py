@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.base.clock import ManualClock, SystemClock, SystemIds
+from sos.base.clock import SystemIds
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.limits import (
     MIB,
@@ -25,7 +25,8 @@ from sos.base.limits import (
     RESYNC_PARALLEL,
 )
 from sos.base.telemetry import Metrics
-from sos.blob.reader import BlobReader
+from sos.blob.rate_limit import unthrottled
+from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.batch_fetch import BundleReader, WantedBlob
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
@@ -37,10 +38,8 @@ from sos.link.protocol import NodeState
 from sos.service.catalog_client import CatalogAccess
 from sos.workers import resync as module
 from sos.workers import resync_pull as puller_module
-from sos.workers.rate_limit import Pace
 from sos.workers.resync import Resync
 from sos.workers.resync_pull import Puller, as_pieces
-from sos.workers.throttle import Courtesy
 from tests.support.samples.members import addresses_of
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
@@ -269,10 +268,10 @@ class Bed:
             access=access,
             members=members,
             files=cast(BlobFiles, self.disk),
-            reader=cast(BlobReader, self.disk),
+            replicas=cast(ReplicaPuller, self.disk),
             bundles=cast(BundleReader, self.disk.bundles),
             link=self.catalog,
-            courtesy=Courtesy(SystemClock()),
+            throttle=unthrottled,
             metrics=self.metrics,
             self_id=N2,
             on_missed=self.missed.append,
@@ -645,7 +644,6 @@ def test_large_blobs_go_in_messages_of_their_own() -> None:
     """A kill repeats at most what was under way."""
     bed = Bed()
     bed.catalog.name(*range(1, 6), size=70 * MIB)
-    bed.puller._courtesy = Courtesy(ManualClock(), 1 << 60)
 
     bed.run()
 
@@ -676,21 +674,6 @@ def test_who_left_the_list_is_not_resynced() -> None:
     """protocols.md 3: only members count."""
     with pytest.raises(Unavailable):
         Bed().run(node=NodeId("n9@0000000000000009"))
-
-
-def test_pace_lets_a_hundredth_of_a_second_through_at_once_and_then_its_rate() -> None:
-    """Design 10: rate-limited, without hurting the foreground: a burst of a tenth of a second did."""
-    clock = ManualClock()
-    pace = Pace(clock, 1000)
-
-    assert pace.reserve(10) == 0
-    assert pace.reserve(500) == 0
-    assert pace.reserve(500) == pytest.approx(0.5)
-    assert pace.reserve(10) == pytest.approx(1.0)
-    clock.advance(60)  # rest is not saved up
-    assert pace.reserve(10) == pytest.approx(0)
-    assert pace.reserve(100) == pytest.approx(0)
-    assert pace.reserve(1) == pytest.approx(0.1)
 
 
 def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> None:

@@ -307,7 +307,8 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
     bed: Bed, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Their rows, too, always come behind the walk."""
-    monkeypatch.setattr("sos.workers.scrub._PAGE", 4)
+    for module in ("scrub_scan", "scrub_repair"):
+        monkeypatch.setattr(f"sos.workers.{module}.PAGE_ROWS", 4)
     log, numbers, ends = Log(), iter(range(1, 2000)), list[Any]()
     with closing(CatalogStore.create(tmp_path_factory.mktemp("catalog"), formation())) as store:
         run(store, log, create_bucket())
@@ -483,7 +484,7 @@ def test_a_pass_waits_for_as_long_as_finds_are_made_again(
     bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With thousands it gave up after 90 s, and listed as damaged what was being mended. It ends when no more is."""
-    monkeypatch.setattr("sos.workers.scrub._SETTLE_S", 0.0)
+    monkeypatch.setattr("sos.workers.scrub_repair.REPAIR_POLL_S", 0.0)
     clock, rows = ManualClock(), bed.catalog.rows
     scrub = bed.make(clock=clock, repair_s_max=90.0)
     sound: list[tuple[Path, bytes, BlobRecord]] = []
@@ -558,7 +559,7 @@ def test_a_look_at_the_finds_that_fails_is_not_the_last(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Status and `sos doctor` kept the count of damaged blobs from before, and no line told."""
-    monkeypatch.setattr("sos.workers.scrub._LOOK_S", 0.0)
+    monkeypatch.setattr("sos.workers.scrub.WATCH_INTERVAL_S", 0.0)
     errors = [OSError(errno.ESTALE, "Stale file handle")]
 
     async def work() -> None:

@@ -17,6 +17,7 @@ import pytest
 from sos.base.clock import ManualClock, ManualIds
 from sos.base.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.base.limits import COPY_SYNC_BYTES, SNAPSHOT_KEPT_S
+from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere, PeerUnreachable
 from sos.blob.rpc.handshake import PeerAddress
@@ -30,7 +31,6 @@ from sos.host.shared_memory import Siblings
 from sos.service.peers import MemberAddresses
 from sos.workers import snapshot_transfer
 from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
-from sos.workers.throttle import Courtesy
 from tests.support.samples.catalog import ROOT, Log, formation, run
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
@@ -99,7 +99,7 @@ class Served:
             floor_bytes=FLOOR,
             reader=cast(CatalogReader, self.reader),
             clock=self.clock,
-            courtesy=Courtesy(self.clock),
+            throttle=unthrottled,
             siblings=siblings or Siblings(),
             restore_bodies=lambda: asyncio.sleep(0),
             on_fatal=_die,

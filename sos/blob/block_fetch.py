@@ -1,0 +1,298 @@
+"""Fetches verified blocks of a blob from the best available replica, with failover.
+
+Client reads (``reader``) and resync (``replica_pull``) both read through this module. A block is
+verified at its source and again here before any of its bytes is returned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
+from typing import Final
+
+from sos.base.errors import Corruption, ReplicasUnreachable, Unavailable
+from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
+from sos.blob.rate_limit import Throttle
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.errors import NotHere
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.store.corrupt_replicas import BadCopies
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.format import block_count, block_size
+from sos.catalog.schema.model import BlobId, NodeId
+
+Blocks = AsyncGenerator[memoryview, None]
+# Streams that wait for their first block from this node's disk. There are as many threads for it; each further stream
+# would only hold a block while thousands of others have their turn on the loop.
+_OPENING_MAX: Final = 8
+_TURN_S_MAX: Final = 0.25  # at another holder
+# Such a blob costs its holder little memory, but a turn would cost a round trip.
+_SMALL_BYTES: Final = 128 * KIB
+# Well above what a peer is given for its answer: where all disks are merely busy, asking others would only have them taken for down.
+_STALLED_S: Final = 2.5 * PEER_DEAD_S
+_READ_AHEAD_BLOCKS_MAX: Final = 32
+
+
+class BlobRead:
+    """A blob as the catalog describes it. ``is_copy``: to keep it, and nobody waits for it. ``also_bad``: its sound blocks may
+    come from copies that count no more.
+    """
+
+    __slots__ = ("also_bad", "blob_id", "block_count", "crc64", "holders", "is_copy", "size_bytes")
+
+    def __init__(
+        self,
+        blob_id: BlobId,
+        size_bytes: int,
+        crc64: bytes,
+        holders: Sequence[PeerAddress],
+        *,
+        is_copy: bool = False,
+    ) -> None:
+        self.is_copy = is_copy
+        self.also_bad = is_copy
+        self.blob_id = blob_id
+        self.size_bytes = size_bytes
+        self.crc64 = crc64
+        self.holders = holders
+        self.block_count: Final = block_count(size_bytes)
+
+
+class BlockFetcher:
+    """Reads blocks from the local disk and from peers. Each gateway has one."""
+
+    def __init__(
+        self,
+        files: BlobFiles,
+        peers: PeerClient,
+        *,
+        self_id: NodeId,
+        members: Callable[[], Sequence[PeerAddress]],
+        on_lost: Callable[[BlobId], None],
+    ) -> None:
+        """``members``: who may have a bad copy of any blob. ``on_lost``: this node is a listed holder and has no good copy; the caller reports that to the catalog."""
+        self._files = files
+        self._peers = peers
+        self._self_id = self_id
+        self._members = members
+        self._on_lost = on_lost
+        self._bad_copies = BadCopies(files, on_lost)
+        self._opening = asyncio.Semaphore(_OPENING_MAX)
+        # As many at each other holder, which keeps some MiB for every answer that is on its way.
+        self._asking: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(_OPENING_MAX)
+        )
+
+    async def has_valid_local_replica(
+        self, wanted: BlobRead, throttle: Throttle, progress: Callable[[int], None]
+    ) -> bool:
+        """Whether a copy is here that nobody counts yet, and every byte of it is right.
+
+        A node that was renewed after damage kept its blobs, on a disk that damaged something else. What is bad is
+        replaced by the copy that follows.
+        """
+        try:
+            file = await self._files.open(
+                wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64, from_disk=True
+            )
+            async with file, aclosing(file.read_blocks(0, file.block_count)) as blocks:
+                sound_bytes = 0
+                async for block in blocks:
+                    sound_bytes += len(block)
+                    progress(sound_bytes)
+                    await throttle(len(block))
+        except (FileNotFoundError, Corruption):
+            return False
+        return await self._files.exists(wanted.blob_id)  # makes the name durable, too
+
+    async def close(self) -> None:
+        """Wait until bad copies found so far are put away."""
+        await self._bad_copies.close()
+
+    async def fetch(self, wanted: BlobRead, index: int, stop: int, *, local: bool) -> Blocks:
+        """Blocks ``[index, stop)`` from the best sources; goes round them as long as a round yields anything.
+
+        What none of them can give may be sound in a copy that counts no more, because of another block.
+        """
+        while index < stop:
+            before, unreachable = index, False
+            last_error: Exception | None = None
+            for source in self._sources(wanted, local=local):
+                try:
+                    async with aclosing(self._from(source, wanted, index, stop)) as blocks:
+                        async for block in blocks:
+                            index += 1
+                            yield block
+                except (Unavailable, FileNotFoundError, Corruption) as error:
+                    # Its traceback would keep this frame, and the last block, until the collector comes.
+                    error.__traceback__ = None
+                    if isinstance(error, Unavailable):
+                        unreachable, last_error = True, error
+                    last_error = last_error or error
+                if index == stop:
+                    return
+            if index == before and wanted.also_bad:
+                async with aclosing(self._from_bad_copies(wanted, index, stop)) as blocks:
+                    async for block in blocks:
+                        index += 1
+                        yield block
+            if index == before:
+                told = f"blob {wanted.blob_id.hex()}: no good copy of block {index} found: {last_error}"
+                raise ReplicasUnreachable(told) if unreachable else Corruption(told)
+
+    def _sources(self, wanted: BlobRead, *, local: bool) -> list[PeerAddress | None]:
+        """``None`` is this node. Members that do not answer probes come last; this disk first, unless it is behind."""
+        others = [holder for holder in wanted.holders if holder.node != self._self_id]
+        others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
+        if not local:
+            return [*others]
+        if not self._files.is_behind(_STALLED_S):
+            return [None, *others]
+        awake = sum(not self._peers.is_suspect(holder.node) for holder in others)
+        return [*others[:awake], None, *others[awake:]]
+
+    async def _from_bad_copies(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
+        """Blocks from the first member that has a copy, good or bad, of which block ``index`` is sound, as far as that one goes."""
+        others = [one for one in self._members() if one.node != self._self_id]
+        before = index
+        for source in (None, *(one for one in others if not self._peers.is_down(one))):
+            with suppress(Unavailable, FileNotFoundError, Corruption):
+                async with aclosing(
+                    self._from(source, wanted, index, stop, also_bad=True)
+                ) as blocks:
+                    async for block in blocks:
+                        index += 1
+                        yield block
+            if index > before:
+                return
+
+    async def _from(
+        self,
+        source: PeerAddress | None,
+        wanted: BlobRead,
+        index: int,
+        stop: int,
+        *,
+        also_bad: bool = False,
+    ) -> Blocks:
+        if source is not None:
+            if wanted.is_copy:
+                ask = self._in_strides
+            elif wanted.size_bytes > _SMALL_BYTES:
+                ask = self._in_turn
+            else:
+                ask = self._from_peer
+            blocks = ask(source, wanted, index, stop, also_bad=also_bad)
+        elif also_bad:
+            blocks = self._from_any_file(wanted, index, stop)
+        else:
+            blocks = self._from_disk(wanted, index, stop)
+        async with aclosing(blocks):
+            async for block in blocks:
+                if len(block) != block_size(wanted.size_bytes, index):
+                    raise Corruption(
+                        f"blob {wanted.blob_id.hex()}: block {index} has a wrong length"
+                    )
+                index += 1
+                yield block
+
+    async def _from_disk(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
+        """From this node's disk. A bad copy is put away, and a missing one reported, if the catalog counts on it."""
+        try:
+            file = await self._files.open(
+                wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64
+            )
+            async with file, aclosing(file.read_blocks(index, stop)) as blocks:
+                async with self._opening:
+                    block = await anext(blocks)
+                yield block
+                async for block in blocks:
+                    yield block
+        except FileNotFoundError:
+            if any(holder.node == self._self_id for holder in wanted.holders):
+                self._on_lost(wanted.blob_id)
+            raise
+        except Corruption:
+            self._bad_copies.report(
+                wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64
+            )
+            raise
+
+    async def _from_any_file(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
+        file = await self._files.open_any(wanted.blob_id, crc64=wanted.crc64, index=index)
+        async with file, aclosing(file.read_blocks(index, stop)) as blocks:
+            async for block in blocks:
+                yield block
+
+    async def _in_turn(
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+    ) -> Blocks:
+        """As ``_from_peer``, but few at a time wait for their first block."""
+        blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
+        async with aclosing(blocks):
+            async with _short_turn(self._asking[peer.node]):
+                block = await anext(blocks, None)
+            while block is not None:
+                yield block
+                block = await anext(blocks, None)
+
+    async def _in_strides(
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+    ) -> Blocks:
+        """As ``_from_peer``, but no further ahead of whoever takes the blocks than need be."""
+        now, window = asyncio.get_running_loop().time, 1
+        while index < stop:
+            end, began, own_s = min(index + window, stop), now(), 0.0
+            blocks = self._from_peer(peer, wanted, index, end, also_bad=also_bad)
+            async with aclosing(blocks):
+                async for block in blocks:
+                    given = now()
+                    yield block
+                    own_s += now() - given
+            index, window = end, _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
+
+    async def _from_peer(
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+    ) -> Blocks:
+        start = index * BLOCK_BYTES
+        end = min(stop * BLOCK_BYTES, wanted.size_bytes)
+        async with self._peers.get(
+            peer,
+            wanted.blob_id,
+            start,
+            end,
+            is_copy=wanted.is_copy,
+            any_of=wanted.crc64 if also_bad else None,
+        ) as answer:
+            head = answer.head
+            if (head.size_bytes, head.crc64.to_bytes(8, "big")) != (
+                wanted.size_bytes,
+                wanted.crc64,
+            ):
+                raise NotHere(f"{peer.node} holds other bytes under this id")
+            async with aclosing(answer.body()) as body:
+                async for block, _ in body:
+                    yield block
+
+
+@asynccontextmanager
+async def _short_turn(turns: asyncio.Semaphore) -> AsyncIterator[None]:
+    """A turn that ends by itself: else, before a holder that stalls, each would have its time-out after the other."""
+    await turns.acquire()
+    with ExitStack() as held:
+        held.callback(turns.release)
+        held.callback(asyncio.get_running_loop().call_later(_TURN_S_MAX, held.close).cancel)
+        yield
+
+
+def _next_window(blocks: int, *, holder_s: float, own_s: float) -> int:
+    """Return how many blocks resync requests next, after a request for ``blocks``.
+
+    The peer sends all requested blocks in one burst, whatever this node's rate limit is, and sends
+    them again after a crash. But each request costs a round trip. So the window grows while waiting
+    for the peer (``holder_s``) takes longer than writing and throttling (``own_s``), and shrinks
+    otherwise.
+    """
+    return min(2 * blocks, _READ_AHEAD_BLOCKS_MAX) if holder_s > own_s else max(blocks // 2, 1)

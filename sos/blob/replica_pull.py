@@ -1,0 +1,92 @@
+"""Copies one missing replica from its holders to the local disk, for resync and scrub repair."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+
+from sos.base.checksum import crc32
+from sos.base.errors import Corruption
+from sos.base.failpoints import hit
+from sos.blob.block_fetch import BlobRead, BlockFetcher
+from sos.blob.rate_limit import Throttle, unthrottled
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.format import block_count
+from sos.blob.store.partial import DamagedCopy
+from sos.catalog.schema.model import BlobId, NodeId
+
+
+def least_busy(
+    holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
+) -> list[PeerAddress]:
+    """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
+    first = crc32(blob_id) % max(len(holders), 1)  # equals share the work
+    return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
+
+
+class ReplicaPuller:
+    """Pulls replicas one blob at a time. ``rpc.batch_fetch`` pulls small blobs in batches."""
+
+    def __init__(self, files: BlobFiles, blocks: BlockFetcher, *, self_id: NodeId) -> None:
+        self._files = files
+        self._blocks = blocks
+        self._self_id = self_id
+        self._pulling: Counter[NodeId] = Counter()  # copies under way, by who is asked first
+
+    async def pull(
+        self,
+        *,
+        blob_id: BlobId,
+        size_bytes: int,
+        crc64: bytes,
+        holders: Sequence[PeerAddress],
+        throttle: Throttle = unthrottled,
+        progress: Callable[[int], None] = lambda _: None,
+    ) -> int:
+        """Bring a replica to this disk from ``holders``; how many bytes were copied: 0 if all were here.
+
+        ``throttle``: waited for with the bytes of each block, read here or elsewhere. ``progress``: told how many bytes the copy
+        has by now. Raises: as ``open``; DiskFull, FatalStop.
+        """
+        others = [holder for holder in holders if holder.node != self._self_id]
+        sources = least_busy(others, self._pulling, blob_id)
+        wanted = BlobRead(blob_id, size_bytes, crc64, sources, is_copy=True)
+        asked = Counter(source.node for source in sources[:1])
+        self._pulling += asked
+        try:
+            async with self._files.copying((blob_id,)):
+                if await self._blocks.has_valid_local_replica(wanted, throttle, progress):
+                    return 0
+                try:
+                    return await self._copy(wanted, throttle, progress, goes_on=True)
+                except DamagedCopy:
+                    return await self._copy(wanted, throttle, progress, goes_on=False)
+        finally:
+            self._pulling -= asked
+
+    async def _copy(
+        self,
+        wanted: BlobRead,
+        throttle: Throttle,
+        progress: Callable[[int], None],
+        *,
+        goes_on: bool,
+    ) -> int:
+        """How many bytes were copied. ``goes_on``: with what an earlier attempt left here. Raises: DamagedCopy."""
+        size_bytes, stop = wanted.size_bytes, wanted.block_count
+        async with self._files.create(wanted.blob_id, is_copy=True) as sink:
+            begun = await sink.go_on(size_bytes, throttle) if goes_on else 0
+            first = block_count(begun)
+            async with aclosing(self._blocks.fetch(wanted, first, stop, local=False)) as blocks:
+                async for block in blocks:
+                    await sink.write(block)
+                    hit("resync.blob.partial")
+                    progress(sink.size_bytes)
+                    await throttle(len(block))
+            if sink.size_bytes != size_bytes or sink.crc64 != wanted.crc64:
+                error = DamagedCopy if begun else Corruption  # the power failed since
+                raise error(f"blob {wanted.blob_id.hex()}: the blocks are not the whole")
+            await sink.commit()
+            return size_bytes - begun

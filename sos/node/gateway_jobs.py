@@ -1,0 +1,136 @@
+"""Builds the background workers of gateway 0 and dispatches the jobs that the core sends."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any, Final
+
+from sos.base.limits import SCRUB_PARALLEL
+from sos.base.telemetry import log
+from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.verify import ReplicaChecker
+from sos.catalog.schema.model import NodeId
+from sos.cluster.recovery.quarantine import has_only_copy
+from sos.host.disk_errors import SCRUB_NAME
+from sos.host.disk_sizes import disk_sizes
+from sos.link.client import JobProgress
+from sos.link.protocol import Job
+from sos.node.gateway_services import Gateway
+from sos.s3.protocol.version_ids import version_id
+from sos.workers.gc import Upkeep
+from sos.workers.inline_repair import put_back_rotten
+from sos.workers.lifecycle import ExpiryWalk
+from sos.workers.replica_count import count_copies
+from sos.workers.resync import Resync
+from sos.workers.scrub import Scrub
+from sos.workers.scrub_state import ScrubMemory
+from sos.workers.snapshot_transfer import SnapshotFetcher
+
+_RESTART_DELAY_S: Final = 5.0  # after a background task has failed
+
+
+def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
+    """What only one gateway of a node does: resync, copies of the catalog, unlinking."""
+    resync = Resync(
+        access=gateway.access,
+        members=gateway.members,
+        files=gateway.files,
+        peers=gateway.peers,
+        puller=gateway.puller,
+        self_id=gateway.self_id,
+        ids=gateway.edges.ids,
+    )
+    catalog = Path(gateway.config.node.data) / "catalog"
+    fetcher = SnapshotFetcher(
+        catalog,
+        floor_bytes=disk_sizes(gateway.config).floor,
+        members=gateway.members,
+        peers=gateway.peers,
+        ids=gateway.edges.ids,
+        verify=gateway.edges.verify_copy,
+        on_fatal=gateway.edges.die,
+    )
+    upkeep = Upkeep(
+        access=gateway.access,
+        members=gateway.members,
+        files=gateway.files,
+        clock=gateway.clock,
+        unlink_delay_s=gateway.config.test.unlink_delay_s,
+        sweep_period_s=gateway.config.test.sweep_period_s,
+        remove_unread=gateway.snapshots.remove_unread,
+        has_only_copy=lambda: has_only_copy(gateway.edges.disk, gateway.config.node.data),
+    )
+
+    scrub = _open_scrub(gateway, stack)
+    expiry = ExpiryWalk(gateway.access, gateway.clock)
+
+    async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
+        arguments = job.arguments
+        match job.kind:
+            case "resync":
+                return await resync.run(
+                    NodeId(arguments["node"]), full=arguments["full"], report=progress.report
+                )
+            case "ping":
+                await gateway.peers.ping(gateway.members.at(**arguments))
+                return {}
+            case "try_out":
+                await gateway.peers.try_out(gateway.members.at(**arguments))
+                return {}
+            case "count_copies":
+                return await count_copies(gateway.access, **arguments)
+            case "scrub":
+                return await scrub.run_paced(progress.report)
+            case "scrub_now":
+                return await scrub.run_now(progress.report)
+            case "expire":
+                return await expiry.run(arguments["now_ms"])
+            case "fetch_snapshot":
+                return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)
+            case _:
+                raise AssertionError(f"no such job: {job.kind}")
+
+    gateway.link.on_job(run_job)
+    stack.push_async_callback(gateway.link.end_jobs)
+    run_in_background(upkeep.run, stack)
+    run_in_background(lambda: put_back_rotten(gateway.access, catalog), stack)
+
+
+def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
+    blobs = Path(gateway.config.node.data) / "blobs"
+    # One thread more than an unpaced pass uses: what was found is looked at again meanwhile.
+    threads = DiskThreads(count=SCRUB_PARALLEL + 1, name="scrub", on_fatal=gateway.edges.die)
+    stack.callback(threads.close)
+    return Scrub(
+        access=gateway.access,
+        members=gateway.members,
+        files=gateway.files,
+        checker=ReplicaChecker(str(blobs), threads, disk=gateway.edges.disk),
+        on_lost=gateway.notices.lost,
+        pull=gateway.puller.pull,
+        scan_catalog=lambda: gateway.edges.scan_catalog(blobs.with_name("catalog")),
+        self_id=gateway.self_id,
+        clock=gateway.clock,
+        bytes_s=gateway.config.node.scrub_bytes_s,
+        memory=ScrubMemory(blobs / SCRUB_NAME, gateway.self_id),
+        version_id=version_id,
+    )
+
+
+def run_in_background(work: Callable[[], Awaitable[object]], stack: AsyncExitStack) -> None:
+    """Until it returns or ``stack`` closes. After an error it begins again: nobody would miss it for months."""
+
+    async def supervise() -> None:
+        while True:
+            # A task of its own, so that what it raises while it is cancelled begins nothing again.
+            (outcome,) = await asyncio.gather(work(), return_exceptions=True)
+            if not isinstance(outcome, Exception):
+                return
+            log.error("gateway.task.failed", traceback="".join(traceback.format_exception(outcome)))
+            await asyncio.sleep(_RESTART_DELAY_S)
+
+    stack.callback(asyncio.get_running_loop().create_task(supervise()).cancel)

@@ -1,0 +1,313 @@
+"""Builds the components of a gateway: blob storage, the blob port, services and S3 handlers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import (
+    EXIT_DAMAGE,
+    Corruption,
+    FatalStop,
+)
+from sos.base.limits import BLOB_DURABLE_S_MAX
+from sos.base.telemetry import Metrics
+from sos.blob.memory_budget import UploadRoom
+from sos.blob.quorum_writer import BlobWriter
+from sos.blob.rate_limit import TokenBucket, resync_throttle
+from sos.blob.reader import BlobReader
+from sos.blob.replica_pull import ReplicaPuller
+from sos.blob.rpc.batch_fetch import BundleReader, BundleServer
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerIdentity
+from sos.blob.rpc.server import PeerServer
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.layout import FAN_OUT
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.reader import CatalogReader
+from sos.config.loader import Config
+from sos.host.disk import Disk
+from sos.host.disk_sizes import disk_sizes
+from sos.host.memory_sizes import MemorySizes, sizes_for
+from sos.host.shared_memory import Siblings
+from sos.host.thread_pool import Pool
+from sos.link import CoreLink, NodeState
+from sos.node.inheritance import Inheritance
+from sos.s3.app import S3App
+from sos.s3.auth.authenticate import Gate
+from sos.s3.handlers import Handlers
+from sos.s3.http.upload_admission import Intake
+from sos.s3.protocol.checksums import new_hasher
+from sos.s3.routing.target import S3Settings
+from sos.service.bodies import BodyStore
+from sos.service.buckets import BucketService
+from sos.service.catalog_client import CatalogAccess
+from sos.service.multipart import UploadService
+from sos.service.objects import ObjectService
+from sos.service.peer_fallback import Elsewhere
+from sos.service.peers import MemberAddresses
+from sos.service.server_side_copy import Copier
+from sos.workers.replica_reports import HolderNotices
+from sos.workers.resync_pull import Puller
+from sos.workers.snapshot_transfer import SnapshotServer
+
+_HASH_THREADS: Final = 4  # MD5 of large bodies; more threads than cores only queue
+_PREPARE_POLL_S: Final = 0.02
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Edges:
+    """Where a gateway touches its machine; the simulation passes its own (``tests/sim/nodes``)."""
+
+    clock: Clock
+    ids: IdSource
+    disk: Disk
+    open_reader: Callable[[Path], CatalogReader]  # raises Corruption
+    verify_copy: Callable[[Path], Awaitable[None]]  # raises Unavailable
+    scan_catalog: Callable[[Path], Awaitable[None]]  # raises Corruption, Unavailable
+    die: Callable[[FatalStop], None]  # called from any thread; does not return
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Gateway:
+    """The parts of a running gateway that jobs and use cases work with."""
+
+    config: Config
+    edges: Edges
+    number: int
+    link: CoreLink
+    access: CatalogAccess
+    members: MemberAddresses
+    files: BlobFiles
+    peers: PeerClient
+    peer_server: PeerServer
+    blob_reader: BlobReader
+    elsewhere: Elsewhere
+    notices: HolderNotices
+    puller: Puller
+    snapshots: SnapshotServer
+    self_id: NodeId
+
+    @property
+    def clock(self) -> Clock:
+        return self.edges.clock
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UseCases:
+    """What S3 requests are answered with."""
+
+    buckets: BucketService
+    objects: ObjectService
+    uploads: UploadService
+
+
+def memory_sizes(config: Config) -> MemorySizes:
+    return sizes_for(config.node.memory_bytes, config.node.gateways)
+
+
+async def open_gateway(
+    inheritance: Inheritance,
+    link: CoreLink,
+    state: NodeState,
+    stack: AsyncExitStack,
+    edges: Edges,
+    metrics: Metrics,
+) -> Gateway:
+    """Build what works on the catalog and on blobs, and serve the blob port."""
+    config = inheritance.config
+    data = Path(config.node.data)
+    reader = _open_reader(data / "catalog", link, edges)
+    stack.callback(reader.close)
+    siblings = Siblings(inheritance.siblings)
+    stack.callback(siblings.close)
+    overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
+    members = MemberAddresses(link, overrides)
+    files = await _open_files(inheritance, f"{data}/blobs", edges, siblings)
+    stack.callback(files.close)
+    throttle = resync_throttle(
+        TokenBucket(edges.clock, config.node.resync_bytes_s), files.is_behind
+    )
+    link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
+    # A cluster of one has no peers and may have no key: a key that nobody knows admits nobody.
+    key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
+    identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
+    peers = PeerClient(identity, ids=edges.ids, belongs=lambda node: members.has_any((node,)))
+    stack.push_async_callback(peers.close)
+    elsewhere = Elsewhere(members=members, peers=peers, self_id=state.node)
+    access = CatalogAccess(link, reader, find_original=elsewhere.find_original)
+    link.on_state(access.follow_generation)
+    notices = HolderNotices(
+        link,
+        self_id=state.node,
+        members=members,
+        peers=peers,
+        files=files,
+        metrics=metrics,
+        holders_of=lambda blob: access.peek(lambda view: view.holders(blob)),
+    )
+    stack.push_async_callback(notices.close)
+    blob_reader = BlobReader(
+        files, peers, self_id=state.node, members=members.all, on_lost=notices.lost
+    )
+    stack.push_async_callback(blob_reader.close)
+    peer_server = PeerServer(
+        files,
+        identity,
+        is_named=access.is_named,
+        on_lost=notices.lost,
+        throttle=throttle,
+        held_bytes_max=memory_sizes(config).uploads,
+        ids=edges.ids,
+        clock=edges.clock,
+    )
+    notices.serve(peer_server)
+    elsewhere.serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
+    snapshots = SnapshotServer(
+        data / "catalog",
+        floor_bytes=disk_sizes(config).floor,
+        reader=reader,
+        clock=edges.clock,
+        throttle=throttle,
+        siblings=siblings,
+        restore_bodies=access.restore_bodies,
+        on_fatal=edges.die,
+    )
+    snapshots.serve(peer_server)
+    if inheritance.gateway == 0:
+        snapshots.remove_leftovers()
+    puller = Puller(
+        access=access,
+        members=members,
+        files=files,
+        replicas=ReplicaPuller(files, blob_reader.blocks, self_id=state.node),
+        bundles=BundleReader(files, peers, self_id=state.node),
+        link=link,
+        throttle=throttle,
+        metrics=metrics,
+        self_id=state.node,
+        on_missed=notices.missed,
+    )
+    BundleServer(files, throttle=throttle).serve(peer_server)
+    puller.serve(peer_server)
+    await peer_server.start(inheritance.sockets["blob"])
+    stack.push_async_callback(peer_server.close)
+    return Gateway(
+        config=config,
+        edges=edges,
+        number=inheritance.gateway,
+        link=link,
+        access=access,
+        members=members,
+        files=files,
+        peers=peers,
+        peer_server=peer_server,
+        blob_reader=blob_reader,
+        elsewhere=elsewhere,
+        notices=notices,
+        puller=puller,
+        snapshots=snapshots,
+        self_id=state.node,
+    )
+
+
+def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader:
+    """Damage that is met here ends the node as it does later: starting gateways over and over heals nothing."""
+    try:
+        return edges.open_reader(directory)
+    except Corruption as error:
+        link.report_damage(str(error))
+        raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
+
+
+async def _open_files(
+    inheritance: Inheritance, directory: str, edges: Edges, siblings: Siblings
+) -> BlobFiles:
+    """The blob directory; gateway 0 makes what is missing of it at the first start."""
+    if inheritance.gateway == 0:
+        prepare_directories(directory, edges.disk)
+    while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process makes it
+        await asyncio.sleep(_PREPARE_POLL_S)
+    if inheritance.gateway != 0:
+        edges.disk.fsync_directory(directory)  # gateway 0 may not have come so far
+    files = BlobFiles(
+        directory,
+        on_fatal=edges.die,
+        disk=edges.disk,
+        clock=edges.clock,
+        ids=edges.ids,
+        reserve_bytes=disk_sizes(inheritance.config).reserve,
+        siblings=siblings,
+    )
+    await files.remove_leftovers()
+    if inheritance.gateway == 0:
+        await files.renumber_bad()
+    return files
+
+
+def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> None:
+    """Let the S3 port serve requests."""
+    executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
+    stack.callback(executor.shutdown)
+    cases = open_use_cases(gateway, stack, executor)
+    gate = Gate(gateway.access, settings=settings, clock=gateway.clock)
+    handlers = Handlers(
+        access=gateway.access,
+        buckets=cases.buckets,
+        objects=cases.objects,
+        uploads=cases.uploads,
+        gate=gate,
+        settings=settings,
+        clock=gateway.clock,
+        intake=Intake(executor, memory_sizes(gateway.config).uploads),
+    )
+    app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
+    app.probes.open(gateway.access)
+
+
+def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> UseCases:
+    """Buckets, objects and uploads; ``executor`` computes the checksums of copies."""
+    clock, ids = gateway.clock, gateway.edges.ids
+    writer = BlobWriter(
+        gateway.files,
+        gateway.peers,
+        self_id=gateway.self_id,
+        is_named=gateway.access.is_named,
+        on_late_holder=gateway.notices.late,
+        clock=clock,
+        room=UploadRoom(memory_sizes(gateway.config).uploads),
+    )
+    stack.push_async_callback(writer.close)
+    bodies = BodyStore(
+        gateway.access,
+        members=gateway.members,
+        writer=writer,
+        reader=gateway.blob_reader,
+        ids=ids,
+    )
+    copier = Copier(new_hasher, executor, memory_sizes(gateway.config).uploads)
+    objects = ObjectService(
+        gateway.access,
+        bodies=bodies,
+        copier=copier,
+        members=gateway.members,
+        reader=gateway.blob_reader,
+        clock=clock,
+        elsewhere=gateway.elsewhere,
+    )
+    uploads = UploadService(
+        gateway.access,
+        bodies=bodies,
+        copier=copier,
+        objects=objects,
+        clock=clock,
+        ids=ids,
+    )
+    gateway.elsewhere.serve(gateway.peer_server, objects)
+    return UseCases(buckets=BucketService(gateway.access, clock), objects=objects, uploads=uploads)

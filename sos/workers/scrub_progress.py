@@ -1,0 +1,126 @@
+"""Tracks the position and counters of scrub passes, and renders them for status output."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+
+from sos.base.telemetry import log
+from sos.workers.lost_blobs import Damaged
+from sos.workers.scrub_state import Position
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.workers.scrub_state import ScrubMemory
+
+_SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
+
+
+class ScrubProgress:
+    """The state that the scrub jobs, the scanner and the repairer share."""
+
+    def __init__(
+        self, access: CatalogAccess, self_id: NodeId, clock: Clock, memory: ScrubMemory
+    ) -> None:
+        self._access = access
+        self._self_id = self_id
+        self._clock = clock
+        self._memory = memory
+        # ``position`` belongs to the paced pass, ``manual`` to a running manual pass.
+        self.position, self.last_pass_ms, unreadable = memory.load()
+        self.manual: Position | None = None
+        self.mode = "resting"  # Or "paced" or "now". The status JSON shows these values.
+        self.no_manual_pass = asyncio.Event()
+        self.no_manual_pass.set()
+        self.found = 0
+        self.repaired = 0
+        self._rate_from = (0.0, 0)
+        self._last = Position(unreadable=unreadable)  # The last completed pass.
+        self._last_bytes_s: int | None = None
+        self._saved_at = clock.monotonic()
+
+    def values(self, lost: Damaged, *, unrepaired: int) -> dict[str, Any]:
+        """What `sos scrub` and the status show: plain values."""
+        position = self.manual or self.position
+        total = max(self.bytes_total(), position.bytes_total, position.bytes_done)
+        rate = self._rate(position)
+        left = max(total - position.bytes_done, 0)
+        damaged, objects = lost.shown
+        return {
+            "running": self.mode,
+            "reads": self._phase(position),
+            "last_pass_ms": self.last_pass_ms,
+            "last_blobs": self._last.blobs_done,
+            "last_bytes": self._last.bytes_done,
+            "last_bytes_s": self._last_bytes_s,
+            "last_found": self._last.found,
+            # A paced pass may take days.
+            "last_unreadable": max(self._last.unreadable, self.position.unreadable),
+            "blobs_done": position.blobs_done,
+            "bytes_done": position.bytes_done,
+            "bytes_total": total,
+            "bytes_s": rate,
+            "eta_s": round(left / rate, 1) if rate and self.mode != "resting" else None,
+            "found": self.found,
+            "repaired": self.repaired,
+            "unrepaired": unrepaired,
+            "damaged_blobs": len(lost),
+            "damaged": damaged,
+            "damaged_objects": objects,
+        }
+
+    def start(self, mode: str) -> None:
+        """Begin measuring the rate of a pass in ``mode``."""
+        self.mode = mode
+        position = self.manual or self.position
+        self._rate_from = (self._clock.monotonic(), position.bytes_done)
+
+    def finish_pass(self, position: Position) -> None:
+        """Record a completed pass. The paced pass starts from the beginning next time."""
+        self._last_bytes_s = self._rate(position)
+        self.last_pass_ms = self._clock.wall_ms()
+        self._last = position
+        self.position = Position()
+        self._save()
+        log.info(
+            "scrub.pass.done",
+            blobs=position.blobs_done,
+            bytes=position.bytes_done,
+            found=position.found,
+            unreadable=position.unreadable,
+        )
+
+    def save_if_due(self) -> None:
+        """Save the position of the paced pass, unless it was saved recently."""
+        if self._clock.monotonic() - self._saved_at >= _SAVE_S:
+            self._save()
+
+    def bytes_total(self) -> int:
+        """Return the size of all replicas that the catalog lists on this node."""
+
+        def query(view: View) -> int:
+            copies = view.member_copies(self._self_id)
+            owed = 0 if copies is None else copies.bytes_owed
+            return max(view.counters().blob_bytes - owed, 0)
+
+        return self._access.peek(query)
+
+    def _phase(self, position: Position) -> str:
+        if self.mode == "now" and self.manual is None:  # waits for repairs
+            return "nothing"
+        return "catalog" if position.is_in_catalog else "blobs"
+
+    def _rate(self, position: Position) -> int | None:
+        """Bytes a second of the running pass since it began here."""
+        since, bytes_before = self._rate_from
+        elapsed = self._clock.monotonic() - since
+        if self.mode == "resting" or elapsed <= 0:
+            return None
+        return int((position.bytes_done - bytes_before) / elapsed)
+
+    def _save(self) -> None:
+        self._saved_at = self._clock.monotonic()
+        self._memory.save(self.position, self.last_pass_ms, self._last.unreadable)

@@ -1,0 +1,210 @@
+"""Quarantines the bad replicas that scrub finds, and tracks them until they are repaired."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence, Set
+from contextlib import aclosing, suppress
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import Unavailable
+from sos.base.failpoints import hit
+from sos.base.limits import (
+    MIB,
+    RESYNC_BATCH_BLOBS,
+)
+from sos.base.telemetry import log
+from sos.blob.store.verify import Checked, Expected, State
+from sos.catalog.schema.model import BlobId, BlobRecord
+from sos.workers.lost_blobs import Damaged, VersionId
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.blob.store.files import BlobFiles
+    from sos.blob.store.verify import ReplicaChecker
+    from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.results import OwedBlob
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.service.peers import MemberAddresses
+    from sos.workers.resync_pull import Outcomes
+    from sos.workers.scrub_progress import ScrubProgress
+
+PAGE_ROWS: Final = 500  # Catalog rows that scrub decodes between two yields to the event loop.
+REPAIR_POLL_S: Final = 0.25
+# The leader asks every member at once to rebuild a blob from quarantined replicas, two at a time.
+_REBUILD_START_S: Final = 5.0
+_REBUILD_BYTES_S: Final = 10 * MIB
+
+
+class ScrubRepairer:
+    """Reports bad replicas as lost, so that resync replaces them, and verifies the result."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogAccess,
+        members: MemberAddresses,
+        files: BlobFiles,
+        checker: ReplicaChecker,
+        progress: ScrubProgress,
+        on_lost: Callable[[BlobId], None],
+        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
+        self_id: NodeId,
+        clock: Clock,
+        version_id: VersionId,
+        repair_s_max: float,
+    ) -> None:
+        self._access = access
+        self._members = members
+        self._files = files
+        self._checker = checker
+        self._progress = progress
+        self._on_lost = on_lost
+        self._pull = pull
+        self._self_id = self_id
+        self._clock = clock
+        self._repair_s_max = repair_s_max
+        self.unrepaired: dict[
+            BlobId, Expected
+        ] = {}  # Bad local replicas that are not replaced yet.
+        self.lost_blobs = Damaged(access, members, version_id)
+        self._missing_after = b""
+
+    @property
+    def has_scanned_missing(self) -> bool:
+        """Whether ``scan_missing`` has reached the end of this node's missing replicas."""
+        return not self._missing_after
+
+    async def report_bad(self, checked: Checked) -> bool:
+        """Put a bad copy away and report it; False when it turns out that nothing is lost."""
+        expected = checked.expected
+        blob = expected.blob_id
+        record = self._record(blob)
+        self.lost_blobs.note(blob, record)
+        if record is None or self._self_id not in record.holders or blob in self.unrepaired:
+            return False  # forgotten meanwhile, or found by a read that reported it
+        hit("scrub.found")
+        if not await self._quarantine(checked):
+            return False
+        log.error("scrub.replica.lost", blob=blob.hex(), state=checked.state.value, why=checked.why)
+        hit("scrub.put_away")
+        self._progress.found += 1
+        self.unrepaired[blob] = expected
+        self._on_lost(blob)
+        return True
+
+    async def pull_unheld(self, page: Sequence[BlobRecord]) -> None:
+        """A new member owes older blobs only once it was compared, and may have copies of them that it has not reported."""
+        unheld = [
+            record.blob
+            for record in page
+            if record.blob not in self.lost_blobs and not self._members.has_any(record.holders)
+        ]
+        await self._pull_blobs(unheld)
+        for blob in unheld:
+            self.lost_blobs.note(blob, self._record(blob))
+
+    async def wait_repaired(self, known: Set[BlobId]) -> None:
+        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass), or none is any more.
+
+        Each blob counts as progress once when it has a good copy somewhere, and once when it has one here: so this ends.
+        """
+        # The leader has each tried ever more seldom: a person may have put a file back since.
+        await self._pull_blobs(self.lost_blobs.blobs)
+        repairable_at = self._clock.monotonic()  # when some find had a good copy last
+        end = repairable_at + self._repair_s_max
+        recovered: set[BlobId] = set()
+        damaged, open_min = set(self.lost_blobs.blobs), len(self.unrepaired)
+        while True:
+            await self.refresh()
+            now = self._clock.monotonic()
+            before, damaged = damaged, set(self.lost_blobs.blobs)
+            newly_recovered = before - damaged - recovered
+            if newly_recovered or len(self.unrepaired) < open_min:
+                recovered |= newly_recovered
+                open_min = min(open_min, len(self.unrepaired))
+                repairable_at, end = now, now + self._repair_s_max
+            if all(blob in self.lost_blobs for blob in self.unrepaired):
+                if now >= min(repairable_at + self._rebuild_s(known), end):
+                    await self.lost_blobs.find_names(anew=True)
+                    return
+            elif now >= end:
+                log.error("scrub.unrepaired", blobs=len(self.unrepaired))
+                return
+            else:
+                repairable_at = now
+            await asyncio.sleep(REPAIR_POLL_S)
+
+    async def refresh(self) -> None:
+        """Look what became of each find, and of what had no copy left."""
+        for number, blob in enumerate({*self.unrepaired, *self.lost_blobs.blobs}, start=1):
+            if number % PAGE_ROWS == 0:
+                await asyncio.sleep(0)  # requests go first
+            record = self._record(blob)
+            self.lost_blobs.note(blob, record)
+            expected = self.unrepaired.get(blob)
+            if expected is None:
+                continue
+            if record is None:
+                del self.unrepaired[blob]
+            elif self._self_id in record.holders:
+                (checked,) = await self._checker.check([expected])
+                await self._recheck_listed(checked)
+
+    async def scan_missing(self) -> None:
+        """The next page, and further ones while they have news: after a start the count is whole at once."""
+        while True:
+            before = len(self.lost_blobs)
+            page = self._access.peek(_missing_page(self._self_id, self._missing_after))
+            for owed in page:
+                self.lost_blobs.note(owed.blob, self._record(owed.blob))
+            self._missing_after = page[-1].blob if len(page) == PAGE_ROWS else b""
+            if not self._missing_after or len(self.lost_blobs) <= before:
+                return
+            await asyncio.sleep(0)  # requests go first
+
+    async def _quarantine(self, checked: Checked) -> bool:
+        """Whether no file has the name of this damaged or missing copy now."""
+        expected = checked.expected
+        if checked.state is State.DAMAGED and await self._files.quarantine(
+            expected.blob_id, size_bytes=expected.size_bytes, crc64=expected.crc64
+        ):
+            return True
+        return not await self._files.exists(expected.blob_id)  # a read may have been first
+
+    def _record(self, blob: BlobId) -> BlobRecord | None:
+        return self._access.peek(lambda view: view.blob_file(blob))
+
+    async def _pull_blobs(self, blobs: Sequence[BlobId]) -> None:
+        """As a resync does; then the catalog shows what became of them."""
+        loop, begun_bytes = asyncio.get_running_loop(), 0
+        with suppress(Unavailable, TimeoutError):
+            async with asyncio.timeout(self._repair_s_max) as timeout:
+                for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
+                    batch = blobs[start : start + RESYNC_BATCH_BLOBS]
+                    async with aclosing(self._pull(batch)) as outcomes:
+                        async for page in outcomes:
+                            if page.pulled or page.begun_bytes != begun_bytes:
+                                timeout.reschedule(loop.time() + self._repair_s_max)
+                            begun_bytes = page.begun_bytes
+                    await self._access.read(lambda _: None)  # a report is answered before it shows
+
+    def _rebuild_s(self, tried: Set[BlobId]) -> float:
+        """How long a resync may take to put the open finds together from bad copies; nobody asks again for ``tried``."""
+        sizes = [one.size_bytes for blob, one in self.unrepaired.items() if blob not in tried]
+        return _REBUILD_START_S + sum(sizes) / _REBUILD_BYTES_S if sizes else 0.0
+
+    async def _recheck_listed(self, checked: Checked) -> None:
+        """A find that the catalog counts: made again, or its loss is not committed yet, or the new copy is bad as well."""
+        blob = checked.expected.blob_id
+        if checked.state is State.SOUND:
+            if self.unrepaired.pop(blob, None) is not None:  # two tasks look
+                self._progress.repaired += 1
+                log.info("scrub.replica.repaired", blob=blob.hex())
+        elif checked.state is not State.UNREADABLE and await self._quarantine(checked):
+            self._on_lost(blob)
+
+
+def _missing_page(node: NodeId, after: bytes) -> Callable[[View], list[OwedBlob]]:
+    return lambda view: view.owed(node, after, PAGE_ROWS)

@@ -1,0 +1,201 @@
+"""Reads and verifies the local replicas and then the catalog rows, for one scrub pass."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, TypeVar
+
+from sos.base.errors import Corruption, DiskFull, first_error
+from sos.base.limits import (
+    SCRUB_FILE_BYTES_MIN,
+    SCRUB_PARALLEL,
+)
+from sos.base.telemetry import Seldom
+from sos.blob.rate_limit import TokenBucket
+from sos.blob.store.reader import Unreadable
+from sos.blob.store.verify import SLICE_BYTES, Checked, Expected, State, groups, not_sound
+from sos.catalog.schema import keys
+from sos.catalog.schema.model import BlobRecord
+from sos.workers.scrub_state import Position
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.blob.store.verify import ReplicaChecker
+    from sos.catalog.schema.model import NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogAccess
+    from sos.workers.scrub_progress import ScrubProgress
+
+from sos.workers.scrub_repair import PAGE_ROWS, ScrubRepairer
+
+T = TypeVar("T")
+
+
+class ScrubScanner:
+    """Runs scrub passes and hands each bad replica to the repairer."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogAccess,
+        checker: ReplicaChecker,
+        progress: ScrubProgress,
+        repairer: ScrubRepairer,
+        scan_catalog: Callable[[], Awaitable[None]],
+        self_id: NodeId,
+        clock: Clock,
+    ) -> None:
+        self._access = access
+        self._checker = checker
+        self._progress = progress
+        self._repairer = repairer
+        self._scan_catalog = scan_catalog
+        self._self_id = self_id
+        self._seldom = Seldom(clock)
+
+    async def scan(self, position: Position, bucket: TokenBucket | None) -> None:
+        """Every replica counted here, by id, then every record; from ``position`` on.
+
+        Blobs that are named meanwhile wait for the next pass: clients may write faster than this reads.
+        """
+        last = await self._query(position, lambda view: view.last_blob())
+        position.bytes_total = self._progress.bytes_total()
+        while await self._may_continue(position, bucket):
+            if position.is_in_catalog:
+                if not await self._check_records(position, bucket):
+                    return
+                continue
+            await asyncio.sleep(0)  # requests go first, also where nothing is here to read
+            page = await self._query(position, _blob_page(position.after))
+            page = [record for record in page if record.blob <= last]
+            local = [_expected(record) for record in page if self._self_id in record.holders]
+            if bucket is None:
+                await self._read_fast(local, position)
+                await self._repairer.pull_unheld(page)
+            else:
+                await self._read_paced(local, position, bucket)
+            position.is_in_catalog = len(page) < PAGE_ROWS
+            position.after = b"" if position.is_in_catalog else page[-1].blob
+
+    async def verify_catalog_checksum(self) -> None:
+        """Finds a page of another time, whose records are all sound. Raises: Unavailable; if for damage, the core was told.
+
+        Not in the paced pass: the catalog grows by all that is written meanwhile, and never shrinks.
+        """
+        try:
+            await self._scan_catalog()
+        except Corruption as error:
+            raise self._access.damaged(error) from error
+
+    async def _may_continue(self, position: Position, bucket: TokenBucket | None) -> bool:
+        """For a paced pass: wait while one that was asked for runs; that one made it needless."""
+        if bucket is None:
+            return True
+        await self._progress.no_manual_pass.wait()
+        if position is not self._progress.position:
+            return False
+        self._progress.mode = "paced"
+        self._progress.save_if_due()
+        return True
+
+    async def _check_records(self, position: Position, bucket: TokenBucket | None) -> bool:
+        """Some records of the catalog; False behind the last. Raises: Unavailable: damaged, the core was told."""
+        last, size_bytes = await self._query(
+            position, lambda view: view.check_rows(position.after, PAGE_ROWS)
+        )
+        if bucket is not None:
+            await bucket.take(size_bytes)
+        else:
+            await asyncio.sleep(0)  # requests go first
+        position.after = b"" if last is None else await self._within_table(position, last)
+        return last is not None
+
+    async def _within_table(self, position: Position, key: bytes) -> bytes:
+        """Where the walk goes on after ``key``: rows that came after it entered their table wait for the next pass."""
+        table = key[: keys.PREFIX_BYTES]
+        if not position.table_end.startswith(table):
+            position.table_end = await self._query(position, lambda view: view.last_key_of(table))
+        return key if key < position.table_end else keys.behind(table)
+
+    async def _query(self, position: Position, query: Callable[[View], T]) -> T:
+        """``query`` of rows among or beside which a small body may have rotted. Raises: Unavailable."""
+
+        def count() -> None:
+            position.found += 1
+            self._progress.found += 1
+            self._progress.repaired += 1
+
+        return await self._access.look(query, on_restored=count)
+
+    async def _read_paced(
+        self, local: Sequence[Expected], position: Position, bucket: TokenBucket
+    ) -> None:
+        for group in groups(local):
+            if not await self._may_continue(position, bucket):
+                return
+            if group[0].size_bytes > SLICE_BYTES:
+                checked = [await self._check_in_slices(group[0], bucket)]
+            else:
+                await bucket.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
+                checked = await self._checker.check(group)
+            await self._record_results(checked, position)
+            position.after = group[-1].blob_id  # a page of large ones takes hours
+
+    async def _read_fast(self, local: Sequence[Expected], position: Position) -> None:
+        queue = groups(local)
+
+        async def work() -> None:
+            for group in queue:
+                if group[0].size_bytes > SLICE_BYTES:
+                    checked = [await self._check_in_slices(group[0], None)]
+                else:
+                    checked = await self._checker.check(group)
+                await self._record_results(checked, position)
+
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                for _ in range(SCRUB_PARALLEL):
+                    tasks.create_task(work())
+        except ExceptionGroup as errors:  # not ``except*``: Python 3.11.2 wraps what that raises
+            raise first_error(errors) from errors
+
+    async def _check_in_slices(self, expected: Expected, bucket: TokenBucket | None) -> Checked:
+        """A large replica: nothing may hold a disk for seconds."""
+        if bucket is not None:
+            await bucket.take(SLICE_BYTES)
+        try:
+            async with aclosing(self._checker.slices(expected)) as slices:
+                async for count in slices:
+                    if bucket is not None:
+                        await bucket.take(count)
+        except (FileNotFoundError, Corruption, Unreadable) as error:
+            return not_sound(expected, error)
+        return Checked(expected=expected, state=State.SOUND)
+
+    async def _record_results(self, checked: Sequence[Checked], position: Position) -> None:
+        for one in checked:
+            position.blobs_done += 1
+            position.bytes_done += one.expected.size_bytes
+            if one.state is State.UNREADABLE:
+                self._count_unreadable(position, one.why)
+            elif one.state is not State.SOUND:
+                try:
+                    is_lost = await self._repairer.report_bad(one)
+                except DiskFull as error:
+                    self._count_unreadable(position, f"{one.why}; it cannot be put away: {error}")
+                else:
+                    position.found += is_lost
+
+    def _count_unreadable(self, position: Position, why: str) -> None:
+        position.unreadable += 1
+        self._seldom.warning("scrub.replica.unreadable", "", why=why)
+
+
+def _expected(record: BlobRecord) -> Expected:
+    return Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
+
+
+def _blob_page(after: bytes) -> Callable[[View], list[BlobRecord]]:
+    return lambda view: view.blobs(after, PAGE_ROWS)
