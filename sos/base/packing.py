@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
 import msgpack
 
-_KEPT_BYTES_MAX: Final = 1 << 20  # a packer keeps the buffer of the largest value it ever packed
+_REQUEST_ID_BYTES: Final = 16
+# A packer keeps the buffer of the largest value that it has packed.
+_KEPT_BYTES_MAX: Final = 1 << 20
 
 
 class PackingError(ValueError):
@@ -71,3 +74,28 @@ def unpack_each(values: Sequence[bytes]) -> list[Any]:
 
 def _refuse_extension(code: int, data: bytes) -> object:
     raise PackingError(f"extension type {code} is not allowed")
+
+
+def check_request_rows(
+    rows: object, *, number_max: int, size_min_bytes: int = 0, size_max_bytes: int = sys.maxsize
+) -> list[tuple[bytes, int, bytes]]:
+    """Validate unpacked rows of (request id, number, payload) and return them as tuples.
+
+    Log entries, link frames and forwarded proposals all carry such rows, each with its own limits.
+    Raises: PackingError.
+    """
+    if type(rows) is not list:
+        raise PackingError("invalid request rows: expected a list")
+    checked = []
+    for row in rows:
+        if type(row) is not list or len(row) != 3:
+            raise PackingError("invalid request row: expected three fields")
+        request_id, number, payload = row
+        if type(request_id) is not bytes or len(request_id) != _REQUEST_ID_BYTES:
+            raise PackingError("invalid request row: the request id must have 16 bytes")
+        if type(number) is not int or not 0 <= number <= number_max:
+            raise PackingError("invalid request row: the number is out of range")
+        if type(payload) is not bytes or not size_min_bytes <= len(payload) <= size_max_bytes:
+            raise PackingError("invalid request row: the payload has the wrong type or size")
+        checked.append((request_id, number, payload))
+    return checked
