@@ -9,47 +9,12 @@ from typing import Any, NoReturn, TypeVar
 import click
 
 from sos.base.text_input import trim
-from sos.config.model import Address, parse_http_listener
-from sos.config.user_files import resolve_path
+from sos.config.model import ADMIN_DEFAULT, SETTINGS
+from sos.config.rendering import flag_help
+from sos.host.user_files import resolve_path
+from sos.net.address import Address, parse_http_listener
 
 Function = TypeVar("Function", bound=Callable[..., Any])
-
-# flag, placeholder, help: every setting that `serve` and `config check` take
-_NODE_FLAGS = (
-    ("data", "DIR", "directory of this node's files"),
-    ("name", "NAME", "which node of the seed list this is"),
-    ("seeds", "NAME=HOST:PORT,...", "every first member and its node-to-node address"),
-    ("join", "HOST:PORT,...", "node addresses of a cluster to become a member of"),
-    ("listen", "HOST:PORT", "where the node port binds (default: its own address in the list)"),
-    ("blob-listen", "HOST:PORT", "where blobs are taken (default: node port + 1)"),
-    ("s3", "HOST:PORT", "S3 listener (default 127.0.0.1:9000)"),
-    ("admin", "HOST:PORT", "admin listener (default 127.0.0.1:9400)"),
-    ("gateways", "N", "gateway processes (default: one per core, at most 4)"),
-    ("memory-bytes", "SIZE", "what this node may take, such as 1GiB (default: all it is given)"),
-    ("scrub-bytes-s", "SIZE", "how fast the paced scrub re-reads blobs (default 10MiB)"),
-    ("resync-bytes-s", "SIZE", "rate limit of resync, per second (default 128MiB)"),
-    ("s3-tls-cert", "FILE", "certificate chain for HTTPS"),
-    ("s3-tls-key", "FILE", "its private key"),
-    ("region", "NAME", "the cluster's region (default: report us-east-1, accept any)"),
-    ("s3-any-region", "true|false", "accept signatures for any region (default: unless --region)"),
-    ("s3-compat", "aws|minio", "the store to follow where the two differ (default aws)"),
-    ("s3-sigv2", "true|false", "accept Signature Version 2 (default true)"),
-    ("trusted-proxies", "CIDR,...", "believe X-Forwarded-* and Forwarded from these addresses"),
-    ("s3-domain", "NAME", "also serve buckets as BUCKET.NAME"),
-    ("s3-superset", "true|false", "also accept what the RFCs allow and AWS refuses"),
-    (
-        "s3-new-bucket-acl",
-        "enforced|open",
-        "whether new buckets have ACLs and may be public (default enforced: neither)",
-    ),
-    ("cluster-key-file", "FILE", "file with the secret that all nodes share (or SOS_CLUSTER_KEY)"),
-    (
-        "membership-admit",
-        "auto|manual",
-        "with --join: ask to be admitted, or wait for `sos member add`",
-    ),
-    ("log-level", "LEVEL", "debug, info, warning or error"),
-)
 
 
 class UserPath(click.Path):
@@ -78,14 +43,18 @@ TRIMMED = _Trimmed()
 
 
 def node_options(function: Function) -> Function:
-    """The flags of a node's configuration; the command receives them as ``**flags``."""
-    for flag, placeholder, text in reversed(_NODE_FLAGS):
-        function = click.option(f"--{flag}", metavar=placeholder, help=text, multiple=True)(
-            function
-        )
-    return click.option("--config", "config_file", metavar="FILE", help="TOML file of settings")(
-        function
-    )
+    """Add ``--config`` and a flag for each setting. The command receives these as ``**flags``."""
+    for setting in reversed(SETTINGS):
+        if setting.is_on_command_line:
+            option = setting.option
+            function = click.option(
+                option.flag,
+                metavar=option.format.placeholder,
+                help=flag_help(setting),
+                multiple=True,
+            )(function)
+    config_help = "A TOML file of settings. SOS_* variables and flags override it."
+    return click.option("--config", "config_file", metavar="FILE", help=config_help)(function)
 
 
 def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
@@ -99,8 +68,8 @@ def admin_option(function: Function) -> Function:
         "--admin",
         "admin",
         metavar="HOST:PORT",
-        default=lambda: os.environ.get("SOS_ADMIN", "127.0.0.1:9400"),
-        help="admin address of any node (default 127.0.0.1:9400)",
+        default=lambda: os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT)),
+        help=f"The admin address of any node. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
         callback=_parse_admin,
     )(function)
 

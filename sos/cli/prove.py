@@ -22,7 +22,7 @@ from rich.text import Text
 
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.platforms import require_linux
-from sos.config.user_files import clean_pem, read_file
+from sos.host.user_files import clean_pem, read_file
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.explanation import tell
 from sos.tools.prove.html_report import render

@@ -1,307 +1,428 @@
-"""The effective configuration as values, and the few forms of text that stand for one. Pure.
+"""Every setting of a node, each declared once as an annotated field. Pure.
 
-Only ``config.py`` makes a ``Config``; composition roots see the whole, parts receive their own slice.
+To add a setting, add a field with an ``Option`` and a default to its section, and read it where it
+is needed. Then run scripts/settings_reference.py to update docs/configuration.md. A field without
+a default is either required or computed in ``sos.config.assembly``.
+
+Only the code that wires a process together receives the whole ``Config``. Components receive the
+values that they need.
 """
 
-from __future__ import annotations
-
-import dataclasses
+# Annotations are read at run time, so this module does not postpone their evaluation.
 import hashlib
-import re
-from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, Final
+from typing import Annotated, Final
 
-from sos.base.limits import (
-    DEDUPE_ENTRIES,
-    DISK_RESERVE_BYTES,
-    GIB,
-    JOURNAL_KEPT_BYTES_MIN,
-    JOURNAL_SEGMENT_BYTES,
-    MIB,
-    ORPHAN_AGE_S_MIN,
-    SCRUB_BYTES_S,
-    UNLINK_DELAY_S,
-)
-from sos.base.text_input import split_list, trim
+from sos.base import limits
 from sos.base.values import value
+from sos.config import parsers
+from sos.config.parsers import NAME_PATTERN as NAME_PATTERN  # moved
+from sos.config.parsers import Seed as Seed  # moved
+from sos.config.parsers import one_of
+from sos.config.settings import Option, declared_settings
+from sos.net.address import ANY_HOSTS as ANY_HOSTS  # moved
+from sos.net.address import Address as Address  # moved
+from sos.net.address import is_loopback as is_loopback  # moved
+from sos.net.address import parse_address as parse_address  # moved
+from sos.net.address import reached_at as reached_at  # moved
 
-NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
-ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - told apart, not bound
-_LABEL_CHARS_MAX: Final = 63  # RFC 1035 2.3.4; Python refuses to look up any other name
-_SUMMARY_CHARS_MAX: Final = 200
-_LOOPBACK_PATTERN: Final = re.compile(r"(127(\.\d+){3}|localhost|\[::1\]):", re.IGNORECASE)
-_HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9._:%-]+\Z")  # a name, IPv4, or IPv6 with its zone
-
-
-@value()
-class Address:
-    """HOST:PORT; IPv6 hosts are written in brackets and kept without."""
-
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-
-def is_loopback(address: str) -> bool:
-    """Whether HOST:PORT, as it is written, means another place on each machine."""
-    return _LOOPBACK_PATTERN.match(address) is not None
-
-
-def reached_at(listen: Address, host: str) -> Address:
-    """``listen`` as others dial it: where it binds every address of its machine, that is ``host``."""
-    return Address(host=host, port=listen.port) if listen.host in ANY_HOSTS else listen
-
-
-@value()
-class Seed:
-    """One entry of the seed list: a first member and its node-to-node address."""
-
-    name: str
-    address: Address
+DOMAIN_FLAG: Final = "--s3-domain"
+_REPORTED_CHARS_MAX: Final = 200
+_S3_DEFAULT: Final = Address(host="127.0.0.1", port=9000)
+ADMIN_DEFAULT: Final = Address(host="127.0.0.1", port=9400)
 
 
 @value()
 class NodeConfig:
-    """Who this node is and where its parts listen."""
+    """The identity, the node-to-node addresses and the resources of this node."""
 
-    data: str
-    name: str
-    seeds: tuple[Seed, ...]  # a cluster of one: just this node; with ``join`` alone: none
-    address: Address  # what other nodes dial: --listen if that names a host, else its entry in the seed list
-    listen: Address
-    blob_listen: Address
-    gateways: int
-    memory_bytes: int = 4 * GIB  # what its processes may take together
-    scrub_bytes_s: int = SCRUB_BYTES_S  # how fast the paced scrub reads
-    resync_bytes_s: int = 128 * MIB  # the rate limit of resync
-    join: tuple[Address, ...] = ()  # node addresses of a cluster to be admitted to
+    data: Annotated[
+        str,
+        Option("--data", parsers.DIRECTORY, "The node's data directory.", default_text="required"),
+    ]
+    name: Annotated[
+        str,
+        Option(
+            "--name",
+            parsers.NODE_NAME,
+            "The node's name: 1 to 32 characters of a-z, 0-9 and -.",
+            default_text="required",
+        ),
+    ]
+    # A cluster of one lists only this node. A node that has only ``join`` lists none.
+    seeds: Annotated[
+        tuple[Seed, ...],
+        Option(
+            "--seeds",
+            parsers.SEED_LIST,
+            "The name and node address of every founding member.",
+            default_text="a cluster of one",
+        ),
+    ] = ()
+    join: Annotated[
+        tuple[Address, ...],
+        Option("--join", parsers.JOIN_LIST, "Node addresses of an existing cluster to join."),
+    ] = ()
+    listen: Annotated[
+        Address,
+        Option(
+            "--listen",
+            parsers.LISTENER,
+            "The address of the node (Raft) port. The port must be outside 32768-60999.",
+            default_text="this node's seed address, else 127.0.0.1:9300",
+        ),
+    ]
+    # The address that peers dial: ``listen`` if it names a host, else the entry in ``seeds``.
+    address: Address
+    blob_listen: Annotated[
+        Address,
+        Option(
+            "--blob-listen",
+            parsers.LISTENER,
+            "The address of the blob port, which carries replicas between nodes.",
+            default_text="node port + 1",
+        ),
+    ]
+    gateways: Annotated[
+        int,
+        Option(
+            "--gateways",
+            parsers.GATEWAY_COUNT,
+            "The number of S3 gateway processes, 1 to 64. CPU affinity, a cgroup quota and "
+            "little memory lower the default.",
+            default_text="one per usable CPU, at most 4",
+        ),
+    ]
+    memory_bytes: Annotated[
+        int,
+        Option(
+            "--memory-bytes",
+            parsers.SIZE,
+            "The memory budget of all processes of the node, such as 1GiB.",
+            default_text="the machine's or cgroup's limit",
+        ),
+    ] = 4 * limits.GIB
+    scrub_bytes_s: Annotated[
+        int,
+        Option(
+            "--scrub-bytes-s", parsers.RATE, "Bytes per second that the background scrub reads."
+        ),
+    ] = limits.SCRUB_BYTES_S
+    resync_bytes_s: Annotated[
+        int,
+        Option(
+            "--resync-bytes-s",
+            parsers.RESYNC_RATE,
+            "Maximum bytes per second that each gateway sends and receives for resync, including "
+            "the catalog snapshots that it serves. At least 1MiB. The rate drops to a quarter "
+            "while the node's disk is behind.",
+        ),
+    ] = 128 * limits.MIB
 
 
 @value()
 class S3Config:
-    """The S3 listener. ``domain``: buckets are also served as BUCKET.domain; empty: path style only.
+    """The S3 port, and the choices that change its responses (docs/s3-compatibility.md)."""
 
-    ``superset``: also accept what the RFCs allow and AWS refuses (docs/s3-compatibility.md).
-    ``new_bucket_acl``: enforced, a new bucket has no ACLs and blocks public access; open, neither.
-    ``any_region``: accept signatures for every region name, not only for ``region``.
-    ``compat``: aws or minio, the store to follow where the two differ.
-    ``trusted_proxies``: networks in CIDR notation whose forwarding headers are believed.
-    """
-
-    listen: Address
-    region: str
-    domain: str
-    superset: bool
-    new_bucket_acl: str
-    tls_cert: str
-    tls_key: str
-    any_region: bool = True
-    compat: str = "aws"
-    sigv2: bool = True
-    trusted_proxies: tuple[str, ...] = ()
-
-
-DOMAIN_FLAG: Final = "--s3-domain"
-
-
-def common_settings(s3: S3Config) -> dict[str, str]:
-    """By flag, what changes the answers to clients and is not the cluster's to say: `sos doctor` compares it."""
-    return {
-        DOMAIN_FLAG: s3.domain,
-        "--s3-superset": "true" if s3.superset else "false",
-        "--s3-new-bucket-acl": s3.new_bucket_acl,
-        "--s3-any-region": "true" if s3.any_region else "false",
-        "--s3-compat": s3.compat,
-        "--s3-sigv2": "true" if s3.sigv2 else "false",
-        "--trusted-proxies": _summary(s3.trusted_proxies),
-    }
-
-
-def _summary(networks: tuple[str, ...]) -> str:
-    """The same text for the same set. Peers drop long values, so a long list becomes a digest."""
-    text = ",".join(sorted(set(networks)))
-    if len(text) <= _SUMMARY_CHARS_MAX:
-        return text
-    return f"{len(set(networks))} networks ({hashlib.sha256(text.encode()).hexdigest()[:12]})"
+    listen: Annotated[
+        Address, Option("--s3", parsers.HTTP_LISTENER, "The address of the S3 port.")
+    ] = _S3_DEFAULT
+    region: Annotated[
+        str, Option("--region", parsers.REGION, "The cluster's region, in lower case.")
+    ] = "us-east-1"
+    domain: Annotated[
+        str,
+        Option(
+            DOMAIN_FLAG,
+            parsers.DOMAIN,
+            "Also serve each bucket as BUCKET.DOMAIN.",
+            is_compared=True,
+        ),
+    ] = ""
+    superset: Annotated[
+        bool,
+        Option(
+            "--s3-superset",
+            parsers.BOOLEAN,
+            "Also accept requests that the RFCs allow and AWS refuses.",
+            default_text="false; true with --s3-compat minio",
+            is_compared=True,
+        ),
+    ]
+    new_bucket_acl: Annotated[
+        str,
+        Option(
+            "--s3-new-bucket-acl",
+            one_of("enforced", "open"),
+            "With `enforced`, a new bucket has ACLs disabled and blocks public access. With "
+            "`open`, it has ACLs and may be public.",
+            default_text="enforced; open with --s3-compat minio",
+            is_compared=True,
+        ),
+    ]
+    any_region: Annotated[
+        bool,
+        Option(
+            "--s3-any-region",
+            parsers.BOOLEAN,
+            "Accept signatures for any region.",
+            default_text="true unless the region is set",
+            is_compared=True,
+        ),
+    ] = True
+    compat: Annotated[
+        str,
+        Option(
+            "--s3-compat",
+            one_of("aws", "minio"),
+            "The store to follow where they differ: `aws` or `minio`.",
+            is_compared=True,
+        ),
+    ] = "aws"
+    sigv2: Annotated[
+        bool, Option("--s3-sigv2", parsers.BOOLEAN, "Accept Signature Version 2.", is_compared=True)
+    ] = True
+    trusted_proxies: Annotated[
+        tuple[str, ...],
+        Option(
+            "--trusted-proxies",
+            parsers.NETWORK_LIST,
+            "IP addresses or CIDR networks whose Forwarded and X-Forwarded-* headers are trusted.",
+            is_compared=True,
+        ),
+    ] = ()
+    tls_cert: Annotated[
+        str,
+        Option(
+            "--s3-tls-cert",
+            parsers.FILE,
+            "A PEM certificate chain. Turns on HTTPS for the S3 port.",
+        ),
+    ] = ""
+    tls_key: Annotated[
+        str, Option("--s3-tls-key", parsers.FILE, "The certificate's unencrypted PEM private key.")
+    ] = ""
 
 
 @value()
 class AdminConfig:
-    listen: Address
-
-
-@value()
-class MembershipConfig:
-    """``admit``: auto, a node with ``join`` asks to become a member; manual, it waits for `sos member add`."""
-
-    admit: str = "auto"
+    listen: Annotated[
+        Address, Option("--admin", parsers.HTTP_LISTENER, "The address of the admin port.")
+    ] = ADMIN_DEFAULT
 
 
 @value()
 class Secrets:
-    """Never printed, never on a command line, never in a child's environment."""
+    """Keys. They never appear in output, on a command line or in a child's environment."""
 
-    root_access_key: str = field(default="", repr=False)
-    root_secret_key: str = field(default="", repr=False)
-    cluster_key: str = field(default="", repr=False)
+    root_access_key: Annotated[
+        str,
+        Option(
+            "--root-access-key",
+            parsers.TEXT,
+            "The root access key.",
+            default_text="generated",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
+    root_secret_key: Annotated[
+        str,
+        Option(
+            "--root-secret-key",
+            parsers.ROOT_SECRET,
+            "The root secret: at least 8 printable ASCII characters.",
+            default_text="generated",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
+    cluster_key: Annotated[
+        str,
+        Option(
+            "--cluster-key",
+            parsers.CLUSTER_KEY,
+            "The secret that all nodes share: at least 16 characters.",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
+    # The loader copies the content of this file into ``cluster_key``.
+    cluster_key_file: Annotated[
+        str,
+        Option(
+            "--cluster-key-file",
+            parsers.FILE,
+            "A file with the secret that all nodes share, instead of SOS_CLUSTER_KEY.",
+        ),
+    ] = ""
+
+
+@value()
+class MembershipConfig:
+    admit: Annotated[
+        str,
+        Option(
+            "--membership-admit",
+            one_of("auto", "manual"),
+            "With `auto`, a node started with --join requests membership itself. With `manual`, "
+            "it waits for `sos member add`.",
+        ),
+    ] = "auto"
 
 
 @value()
 class LogConfig:
-    level: str
-
-
-@value()
-class Override:
-    """Dial another address than the listed one: how tests cut a link between two nodes."""
-
-    name: str
-    address: Address
+    level: Annotated[
+        str,
+        Option(
+            "--log-level",
+            parsers.LOG_LEVEL,
+            "The lowest level to log: `debug`, `info`, `warning` (or `warn`), or `error`.",
+        ),
+    ] = "info"
 
 
 @value()
 class TestConfig:
-    """Seams for tests; everything but the default needs ``SOS_TEST_MODE=1``."""
+    """Settings for tests. Any value other than the default needs ``SOS_TEST_MODE=1``."""
 
-    __test__ = False  # pytest collects classes of this name
+    __test__ = False  # Otherwise pytest would collect this class.
 
-    enabled: bool = False
-    dial: tuple[Override, ...] = ()
-    blob_dial: tuple[Override, ...] = ()
-    orphan_age_s: float = ORPHAN_AGE_S_MIN
-    sweep_period_s: float = 60.0
-    unlink_delay_s: float = UNLINK_DELAY_S
-    journal_kept_bytes: int = JOURNAL_KEPT_BYTES_MIN
-    journal_segment_bytes: int = JOURNAL_SEGMENT_BYTES
-    dedupe_entries: int = DEDUPE_ENTRIES  # the same on all nodes
-    disk_reserve_bytes: int = DISK_RESERVE_BYTES
-    wiped_away_s: float = 10.0  # protocols.md 1.6
-    alone_s: float = 3.0  # members dial at least every two seconds whom they miss
-    disk_calm_s: float = 600.0  # a second error of the disk within this keeps the node down as long
-    stopped_reader_s: float = 30.0  # then a gateway that stays stopped is killed
-    clock_file: str = ""  # seconds by which this node's wall clock is off; see clock.py
-    failpoints: str = ""  # armed crash points; see failpoints.py
+    enabled: Annotated[
+        bool, Option("--test-mode", parsers.BOOLEAN, "Allow the other test settings.")
+    ] = False
+    dial: Annotated[
+        tuple[Seed, ...],
+        Option(
+            "--dial",
+            parsers.DIAL_LIST,
+            "Dial these peers at another node address, such as that of a proxy that simulates "
+            "partitions.",
+        ),
+    ] = ()
+    blob_dial: Annotated[
+        tuple[Seed, ...],
+        Option("--blob-dial", parsers.DIAL_LIST, "Dial these peers at another blob address."),
+    ] = ()
+    failpoints: Annotated[
+        str, Option("--failpoints", parsers.TEXT, "The failpoints to arm (sos.base.failpoints).")
+    ] = ""
+    orphan_age_s: Annotated[
+        float,
+        Option(
+            "--test-orphan-age-s",
+            parsers.SECONDS,
+            "The age at which GC removes an uncommitted blob.",
+        ),
+    ] = limits.ORPHAN_AGE_S_MIN
+    sweep_period_s: Annotated[
+        float, Option("--test-sweep-period-s", parsers.SECONDS, "The interval between GC sweeps.")
+    ] = 60.0
+    unlink_delay_s: Annotated[
+        float,
+        Option(
+            "--test-unlink-delay-s", parsers.SECONDS, "How long the file of a deleted blob is kept."
+        ),
+    ] = limits.UNLINK_DELAY_S
+    journal_kept_bytes: Annotated[
+        int,
+        Option("--test-journal-kept-bytes", parsers.SIZE, "How much of the log compaction keeps."),
+    ] = limits.JOURNAL_KEPT_BYTES_MIN
+    journal_segment_bytes: Annotated[
+        int, Option("--test-journal-segment-bytes", parsers.SIZE, "The size of a journal segment.")
+    ] = limits.JOURNAL_SEGMENT_BYTES
+    dedupe_entries: Annotated[
+        int,
+        Option(
+            "--test-dedupe-entries",
+            parsers.SIZE,
+            "For how many log entries a result is kept. Must be equal on all nodes.",
+        ),
+    ] = limits.DEDUPE_ENTRIES
+    disk_reserve_bytes: Annotated[
+        int,
+        Option(
+            "--test-disk-reserve-bytes",
+            parsers.SIZE,
+            "The free space below which new writes are refused.",
+        ),
+    ] = limits.DISK_RESERVE_BYTES
+    wiped_away_s: Annotated[
+        float,
+        Option(
+            "--test-wiped-away-s",
+            parsers.SECONDS,
+            "How long the old incarnation of a wiped member must be absent before it is replaced.",
+        ),
+    ] = 10.0
+    alone_s: Annotated[
+        float,
+        Option(
+            "--test-alone-s",
+            parsers.SECONDS,
+            "How long an empty node waits to be dialed before it forms a cluster of one. Members "
+            "dial a missing peer at least every two seconds.",
+        ),
+    ] = 3.0
+    disk_calm_s: Annotated[
+        float,
+        Option(
+            "--test-disk-calm-s",
+            parsers.SECONDS,
+            "A second disk error within this time keeps the node down for this time.",
+        ),
+    ] = 600.0
+    stopped_reader_s: Annotated[
+        float,
+        Option(
+            "--test-stopped-reader-s",
+            parsers.SECONDS,
+            "How long a gateway may stay suspended before it is killed.",
+        ),
+    ] = 30.0
+    clock_file: Annotated[
+        str,
+        Option(
+            "--test-clock-file",
+            parsers.TEXT,
+            "A file with the offset of this node's wall clock, in seconds.",
+        ),
+    ] = ""
 
 
 @value()
 class Config:
-    """The effective configuration of one node."""
+    """The effective configuration of one node. Each section is a table of the TOML file."""
 
     node: NodeConfig
     s3: S3Config
     admin: AdminConfig
     secrets: Secrets
+    membership: MembershipConfig = MembershipConfig()
     log: LogConfig
     test: TestConfig
-    membership: MembershipConfig = MembershipConfig()
-    warnings: tuple[str, ...] = ()  # logged once, at the start
+    warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
 
 
-# --- text ---
-def parse_address(text: str) -> Address:
-    """Raises: ValueError that says what is wrong."""
-    host, colon, port = trim(text).rpartition(":")
-    in_brackets = host.startswith("[") and host.endswith("]")
-    host = host[1:-1] if in_brackets else host
-    if (
-        not colon
-        or not _HOST_PATTERN.match(host)
-        or not all(
-            0 < len(label) <= _LABEL_CHARS_MAX for label in host.removesuffix(".").split(".")
-        )
-        or not port.isascii()
-        or not port.isdigit()
-        or not 0 < int(port) < 65536
-    ):
-        raise ValueError("expected HOST:PORT with a port from 1 to 65535")
-    if ":" in host and not in_brackets:
-        raise ValueError("an IPv6 host stands in brackets: [::1]:9000")
-    return Address(host=host, port=int(port))
+SETTINGS: Final = tuple(declared_settings(Config))
+_COMPARED: Final = tuple(setting for setting in SETTINGS if setting.option.is_compared)
+assert all(setting.section == "s3" for setting in _COMPARED)
 
 
-def parse_listener(text: str) -> Address:
-    """An address to bind: ``:PORT`` means every IPv4 address. Raises: ValueError."""
-    text = trim(text)
-    return parse_address(ANY_HOSTS[0] + text if re.fullmatch(r":\d+", text) else text)
+def common_settings(s3: S3Config) -> dict[str, str]:
+    """The settings that should be equal on all members, by flag, as this node reports them.
+
+    They change responses to clients but are not replicated, so `sos doctor` compares them.
+    """
+    return {setting.option.flag: _reported(getattr(s3, setting.name)) for setting in _COMPARED}
 
 
-def parse_http_listener(text: str) -> Address:
-    """As ``parse_listener``, and also ``http://HOST:PORT/``. Raises: ValueError."""
-    scheme, separator, rest = trim(text).partition("://")
-    if not separator:
-        return parse_listener(text)
-    if scheme.lower() != "http":
-        raise ValueError(
-            "expected HOST:PORT or http://HOST:PORT; only the S3 port has HTTPS, "
-            "which --s3-tls-cert turns on"
-        )
-    return parse_listener(rest.removesuffix("/"))
-
-
-def parse_seeds(text: str) -> tuple[Seed, ...]:
-    """Raises: ValueError that says what is wrong."""
-    seeds = []
-    for item in split_list("=".join(part.strip() for part in text.split("="))):
-        name, equals, address = item.partition("=")
-        if not equals or not NAME_PATTERN.match(name):
-            raise ValueError(f"{item!r} is not NAME=HOST:PORT (names: a-z, 0-9 and -, at most 32)")
-        try:
-            seeds.append(Seed(name=name, address=parse_address(address)))
-        except ValueError as error:
-            raise ValueError(f"{item!r}: {error}") from error
-    return tuple(seeds)
-
-
-def parse_addresses(text: str) -> tuple[Address, ...]:
-    """Raises: ValueError that says what is wrong."""
-    addresses = []
-    for item in split_list(text):
-        try:
-            addresses.append(parse_address(item))
-        except ValueError as error:
-            raise ValueError(f"{item!r}: {error}") from error
-    return tuple(addresses)
-
-
-# --- handing down to child processes ---
-def to_plain(config: Config) -> dict[str, Any]:
-    """Plain values for a child process, secrets included: never written to a file or a log."""
-    return dataclasses.asdict(config)
-
-
-def from_plain(plain: Mapping[str, Any]) -> Config:
-    """The value that ``to_plain`` took apart (lists instead of tuples are fine)."""
-    node = plain["node"]
-    s3 = dict(plain["s3"])
-    s3.update(listen=Address(**s3["listen"]), trusted_proxies=tuple(s3["trusted_proxies"]))
-    test = dict(plain["test"])
-    for name in ("dial", "blob_dial"):
-        test[name] = tuple(
-            Override(name=row["name"], address=Address(**row["address"])) for row in test[name]
-        )
-    return Config(
-        node=NodeConfig(
-            data=node["data"],
-            name=node["name"],
-            seeds=tuple(
-                Seed(name=row["name"], address=Address(**row["address"])) for row in node["seeds"]
-            ),
-            address=Address(**node["address"]),
-            listen=Address(**node["listen"]),
-            blob_listen=Address(**node["blob_listen"]),
-            gateways=node["gateways"],
-            memory_bytes=node["memory_bytes"],
-            scrub_bytes_s=node["scrub_bytes_s"],
-            resync_bytes_s=node["resync_bytes_s"],
-            join=tuple(Address(**row) for row in node["join"]),
-        ),
-        s3=S3Config(**s3),
-        admin=AdminConfig(listen=Address(**plain["admin"]["listen"])),
-        secrets=Secrets(**plain["secrets"]),
-        log=LogConfig(**plain["log"]),
-        test=TestConfig(**test),
-        membership=MembershipConfig(**plain["membership"]),
-    )
+def _reported(setting_value: object) -> str:
+    """A canonical text. Peers drop long values, so a long list of networks becomes a digest."""
+    if isinstance(setting_value, bool):
+        return "true" if setting_value else "false"
+    if not isinstance(setting_value, tuple):
+        return str(setting_value)
+    networks = sorted(set(setting_value))
+    text = ",".join(networks)
+    if len(text) <= _REPORTED_CHARS_MAX:
+        return text
+    return f"{len(networks)} networks ({hashlib.sha256(text.encode()).hexdigest()[:12]})"

@@ -12,7 +12,7 @@ from types import FrameType
 from typing import Any, Final
 
 from sos.base.telemetry import log
-from sos.config.model import Address
+from sos.net.address import Address
 
 _LOOKUP_INTERVAL_S: Final = 0.5
 _LOOKUPS_PER_LOG_LINE: Final = 60

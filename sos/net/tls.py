@@ -15,8 +15,8 @@ from sos.base.cipher import validity
 from sos.base.clock import Clock
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
-from sos.config.user_files import clean_pem, read_file
 from sos.host.memory_file import new_memory_file
+from sos.host.user_files import clean_pem, read_file
 
 _LOOK_S: Final = 2.0  # how often the files are looked at: two calls of stat
 _RENEW_WITHIN: Final = timedelta(days=14)

@@ -11,8 +11,11 @@ import socket
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
-from sos.config.loader import Config, from_plain, to_plain
+import msgspec
+
+from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.parent_death import die_with_parent
 
@@ -31,6 +34,17 @@ class Inheritance:
     link_token: str
     sockets: dict[str, socket.socket]
     siblings: int | None = None
+
+
+def to_plain(config: Config) -> dict[str, Any]:
+    """The configuration as JSON values. They include secrets, so never log or store them."""
+    plain: dict[str, Any] = msgspec.to_builtins(config)
+    return plain
+
+
+def from_plain(plain: Mapping[str, Any]) -> Config:
+    """The inverse of ``to_plain``."""
+    return msgspec.convert(plain, Config)
 
 
 def prepare(

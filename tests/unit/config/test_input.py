@@ -17,9 +17,9 @@ from sos.cli.paste import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import file_system_type
-from sos.config.loader import ConfigProblems, describe, load
+from sos.config.loader import ConfigProblems, load
 from sos.config.model import common_settings
-from sos.config.settings import SETTINGS
+from sos.config.rendering import describe
 from sos.host.cpu_count import usable_cpus
 from sos.net.tls import tls_context
 from tests.support.s3.tls import make_certificate
@@ -61,6 +61,7 @@ def save(name, text, encoding="utf-8"):
         ("memory_bytes", "512Mi", "536870912"),
         ("memory_bytes", "512MB", "512000000"),
         ("scrub_bytes_s", "20MiB/s", "20971520"),
+        ("resync_bytes_s", "1MiB/s", "1048576"),
         ("s3", ":9001", "0.0.0.0:9001"),
         ("listen", ":7000", "0.0.0.0:7000"),
         ("admin", "HTTP://[::1]:9401/", "[::1]:9401"),
@@ -86,6 +87,7 @@ def test_typed_value_equals_its_plain_form(flag, typed, plain):
         ("memory_bytes", "1.000", "whole number"),
         ("memory_bytes", "1,5GiB", "such as 512MB"),
         ("memory_bytes", "0MB", "above zero"),
+        ("resync_bytes_s", "1000KB", "at least 1MiB"),
         ("s3", "https://h:9000", "--s3-tls-cert"),
         ("seeds", "n1=:7000", "expected HOST:PORT"),
         ("s3_sigv2", "maybe", "expected true or false"),
@@ -286,10 +288,3 @@ def test_paste_lines_quote_the_secret():
     export = next(line for line in lines if line.startswith("export"))
     assert f"AWS_SECRET_ACCESS_KEY={secret}" in shlex.split(export)
     assert any(f"aws_secret_access_key={secret!r}" in line for line in lines)
-
-
-def test_the_manual_lists_every_setting():
-    page = (Path(__file__).parents[3] / "docs/configuration.md").read_text()
-    for setting in SETTINGS:
-        if not setting.key.startswith("test."):
-            assert f"`{setting.env}` | `{setting.key}`" in page

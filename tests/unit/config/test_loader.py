@@ -10,7 +10,10 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from sos.config.loader import Config, ConfigProblems, describe, from_plain, load, to_plain
+from sos.config.loader import ConfigProblems, load
+from sos.config.model import Config
+from sos.config.rendering import describe
+from sos.node.inheritance import from_plain, to_plain
 from tests.support.s3.tls import make_certificate
 
 KEY = "0123456789abcdef0123"
@@ -152,8 +155,8 @@ def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str])
         ({"seeds": "n2=127.0.0.1:10000"}, "does not name this node"),
         ({"seeds": "n1=a:10000,n1=b:10000"}, "names 'n1' twice"),
         ({"seeds": "n1=a:10000,n2=a:10000"}, "has the address a:10000 twice"),
-        ({"seeds": "n1=a:40000"}, "node ports lie outside 32768-60999"),
-        ({"listen": "a:60999"}, "node ports lie outside 32768-60999"),
+        ({"seeds": "n1=a:40000"}, "node ports must be outside 32768-60999"),
+        ({"listen": "a:60999"}, "node ports must be outside 32768-60999"),
         ({"seeds": "n1"}, "is not NAME=HOST:PORT"),
         ({"region": "eu/west 1"}, "a region has"),
         ({"s3-domain": "a b"}, "expected a host name"),
@@ -166,7 +169,7 @@ def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str])
         ({"join": "a:1", "listen": "0.0.0.0:1"}, "give the host that they reach"),
         ({"join": "a:1", "listen": "a:1"}, "this node's own --listen"),
         ({"join": "a:1,b", "listen": "c:1"}, "'b': expected HOST:PORT"),
-        ({"join": "a:1", "listen": "c:40000"}, "node ports lie outside 32768-60999"),
+        ({"join": "a:1", "listen": "c:40000"}, "node ports must be outside 32768-60999"),
         ({"membership-admit": "ask"}, "expected auto or manual"),
         ({"s3": "127.0.0.1"}, "expected HOST:PORT"),
         ({"s3": "127.0.0.1:70000"}, "port from 1 to 65535"),
@@ -179,7 +182,7 @@ def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str])
             {"seeds": "n1=h:9300,n2=h:9310,n3=i:9310", "blob_listen": "0.0.0.0:9310"},
             "--blob-listen 0.0.0.0:9310 is the node address of n2",
         ),
-        ({"s3": "::1:9000"}, "stands in brackets"),
+        ({"s3": "::1:9000"}, "needs brackets"),
         ({"s3_tls_cert": "/etc/hostname"}, "give both or none"),
         ({"cluster_key_file": "/nonexistent/key"}, "cannot be read"),
         ({"dial": "n2=127.0.0.1:1"}, "for tests only"),
@@ -235,6 +238,7 @@ def test_children_get_the_same_configuration() -> None:
     config = _load(
         {"SOS_CLUSTER_KEY": KEY, "SOS_TEST_MODE": "1", "SOS_DIAL": "n2=127.0.0.1:11000"},
         seeds=SEEDS,
+        data="/tmp/not-utf-8-\udcff",
     )
 
     assert from_plain(json.loads(json.dumps(to_plain(config)))) == config

@@ -1,0 +1,306 @@
+"""Builds a ``Config`` from the settings that were given.
+
+This module computes the defaults that depend on the machine or on other settings, and runs the
+checks that involve more than one setting. An independent setting needs no code here.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from sos.base.errors import StartRefused
+from sos.base.limits import EPHEMERAL_PORTS
+from sos.base.text_input import trim
+from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
+from sos.config.data_path import check_data_path
+from sos.config.model import (
+    SETTINGS,
+    AdminConfig,
+    Config,
+    LogConfig,
+    MembershipConfig,
+    NodeConfig,
+    S3Config,
+    Secrets,
+    TestConfig,
+)
+from sos.config.parsers import Seed
+from sos.config.rendering import toml_value
+from sos.host.memory_sizes import gateways_for, memory_bytes
+from sos.host.user_files import read_file
+from sos.net.address import ANY_HOSTS, Address
+
+NODE_PORT_DEFAULT: Final = 9300
+ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@-]{3,128}\Z")
+SECRET_KEY_CHARS_MIN: Final = 8
+_EPHEMERAL_PORT_PROBLEM: Final = (
+    "node ports must be outside 32768-60999, the range that Linux uses for outgoing connections"
+)
+# The defaults that each value of --s3-compat implies.
+_COMPAT_DEFAULTS: Final[dict[str, dict[str, Any]]] = {
+    "aws": {"superset": False, "new_bucket_acl": "enforced"},
+    "minio": {"superset": True, "new_bucket_acl": "open"},
+}
+
+
+@dataclass(slots=True)
+class Draft:
+    """The parsed settings of all sources, and the problems found so far."""
+
+    # Values by section and name. A setting that no source mentions is absent.
+    given: dict[str, dict[str, Any]] = field(default_factory=lambda: defaultdict(dict))
+    invalid_keys: set[str] = field(default_factory=set)  # Given, but rejected by the parser.
+    data_flags: Sequence[str] = ()  # Every value of a repeated --data.
+    problems: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    def is_missing(self, section: str, name: str) -> bool:
+        """Whether a required setting is absent. An invalid one has been reported already."""
+        return not self.given[section].get(name) and f"{section}.{name}" not in self.invalid_keys
+
+
+def assemble(draft: Draft, *, cores: int) -> Config | None:
+    """Build the configuration. Returns None if ``draft.problems`` is not empty afterwards."""
+    node = _assemble_node(draft, cores=cores)
+    # A cluster of one needs no cluster key until another node joins it.
+    is_alone = node is None or (not node.join and len(node.seeds) <= 1)
+    secrets = _assemble_secrets(draft, is_alone=is_alone)
+    s3 = _assemble_s3(draft)
+    admin = AdminConfig(**draft.given["admin"])
+    _check_data(draft)
+    test = _assemble_test(draft)
+    if node is not None:
+        _check_ports(node, s3.listen, admin.listen, draft.problems)
+    if draft.problems or node is None or secrets is None:
+        return None
+    return Config(
+        node=node,
+        s3=s3,
+        admin=admin,
+        secrets=secrets,
+        membership=MembershipConfig(**draft.given["membership"]),
+        log=LogConfig(**draft.given["log"]),
+        test=test,
+        warnings=tuple(draft.warnings),
+    )
+
+
+def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
+    given, problems = draft.given["node"], draft.problems
+    before = len(problems)
+    name, seeds, join = given.get("name", ""), given.get("seeds", ()), given.get("join", ())
+    if draft.is_missing("node", "data"):
+        problems.append("--data is missing: give the directory for this node's files")
+    if draft.is_missing("node", "name"):
+        problems.append("--name is missing: give this node's name, for example --name n1")
+    _check_seeds(name, seeds, problems)
+    listen: Address | None = given.get("listen")
+    if join and not seeds:
+        _check_join(listen, join, problems)
+    if len(problems) > before:
+        return None
+    address = listen or Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
+    if not seeds and not join:
+        seeds = (Seed(name=name, address=address),)
+    if listen is None or listen.host in ANY_HOSTS:
+        address = next((seed.address for seed in seeds if seed.name == name), address)
+    listen = listen or address
+    memory = given.get("memory_bytes") or memory_bytes()
+    computed = {
+        "data": os.path.abspath(given.get("data", "")),
+        "name": name,
+        "seeds": seeds,
+        "address": address,
+        "listen": listen,
+        "blob_listen": given.get("blob_listen") or Address(host=listen.host, port=listen.port + 1),
+        "gateways": given.get("gateways") or gateways_for(memory, cores),
+        "memory_bytes": memory,
+    }
+    return NodeConfig(**(given | computed))
+
+
+def _check_data(draft: Draft) -> None:
+    if path := draft.given["node"].get("data"):
+        problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags)
+        draft.problems += problems
+        draft.warnings += warnings
+
+
+def _check_join(listen: Address | None, join: tuple[Address, ...], problems: list[str]) -> None:
+    """A joining node is in no seed list, so its --listen is the address that peers dial."""
+    if listen is None:
+        problems.append(
+            "--join needs --listen HOST:PORT: the address at which the other nodes reach this one"
+        )
+    elif listen.host in ANY_HOSTS:
+        problems.append(
+            f"--listen {listen}: with --join the other nodes dial this address; "
+            "give the host that they reach"
+        )
+    elif listen in join:
+        problems.append(f"--join {listen} is this node's own --listen: name nodes of the cluster")
+
+
+def _check_seeds(name: str, seeds: tuple[Seed, ...], problems: list[str]) -> None:
+    names = [seed.name for seed in seeds]
+    problems.extend(
+        f"--seeds names {twice!r} twice: each node needs a unique name"
+        for twice in sorted({item for item in names if names.count(item) > 1})
+    )
+    addresses = [str(seed.address) for seed in seeds]
+    problems.extend(
+        f"--seeds has the address {twice} twice: each node needs a unique address"
+        for twice in sorted({item for item in addresses if addresses.count(item) > 1})
+    )
+    if seeds and name and name not in names:
+        problems.append(
+            f"--seeds does not name this node: {name!r} is not among {', '.join(names)}"
+        )
+
+
+def _check_ports(node: NodeConfig, s3: Address, admin: Address, problems: list[str]) -> None:
+    problems.extend(
+        f"node address {seed.address} of {seed.name}: {_EPHEMERAL_PORT_PROBLEM}"
+        for seed in node.seeds
+        if seed.address.port in EPHEMERAL_PORTS
+    )
+    own = {"--listen": node.listen, "--blob-listen": node.blob_listen}
+    seed_addresses = [seed.address for seed in node.seeds]
+    for flag, address in own.items():
+        if not 0 < address.port < 65536:
+            problems.append(f"{flag} {address}: no such port")
+        if address.port in EPHEMERAL_PORTS and address not in seed_addresses:
+            problems.append(f"{flag} {address}: {_EPHEMERAL_PORT_PROBLEM}")
+    # Only this node knows its blob port, so it must check for a clash with a peer on its machine.
+    hosts = {
+        node.address.host,
+        *(seed.address.host for seed in node.seeds if seed.name == node.name),
+    }
+    problems.extend(
+        f"--blob-listen {node.blob_listen} is the node address of {seed.name} on the same "
+        "machine: the blob port defaults to the node port + 1, so leave a gap between node "
+        "ports, or set --blob-listen"
+        for seed in node.seeds
+        if seed.name != node.name
+        and seed.address.host in hosts
+        and seed.address.port == node.blob_listen.port
+    )
+    used: dict[Address, str] = {}
+    for flag, address in {**own, "--s3": s3, "--admin": admin}.items():
+        if address in used:
+            problems.append(f"{used[address]} and {flag} are both {address}: choose another port")
+        used[address] = flag
+
+
+def _assemble_s3(draft: Draft) -> S3Config:
+    """An explicit value always overrides a default that another setting implies."""
+    given = draft.given["s3"]
+    implied = _COMPAT_DEFAULTS[given.get("compat", "aws")]
+    s3 = S3Config(**(implied | {"any_region": "region" not in given} | given))
+    if s3.compat == "minio":
+        # A file written by `sos config check` sets these explicitly, which is easy to overlook.
+        draft.warnings.extend(
+            f"s3.{name} = {toml_value(given[name])} overrides --s3-compat minio; "
+            "remove that setting to follow MinIO"
+            for name, default in implied.items()
+            if given.get(name, default) != default
+        )
+    if bool(s3.tls_cert) != bool(s3.tls_key):
+        draft.problems.append("--s3-tls-cert and --s3-tls-key: give both or none")
+    elif s3.tls_cert:
+        _check_certificate(s3.tls_cert, s3.tls_key, draft.problems)
+    return s3
+
+
+def _check_certificate(certificate: str, key: str, problems: list[str]) -> None:
+    """Check the TLS files now. A gateway would load them only after the node began to write."""
+    unreadable = [path for path in (certificate, key) if not os.access(path, os.R_OK)]
+    if unreadable:
+        problems.extend(
+            f"{'--s3-tls-cert' if path is certificate else '--s3-tls-key'} {path}: "
+            f"{'cannot be read by this user' if os.path.exists(path) else 'no such file'}"
+            for path in unreadable
+        )
+        return
+    from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
+
+    try:
+        tls_context(certificate, key)
+    except StartRefused as error:
+        problems.append(str(error))
+
+
+def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
+    problems = draft.problems
+    before = len(problems)
+    given = Secrets(**draft.given["secrets"])
+    access, secret = given.root_access_key, given.root_secret_key
+    if bool(access) != bool(secret):
+        problems.append("SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY: give both or none")
+    if access and not ACCESS_KEY_PATTERN.match(access):
+        problems.append(
+            "SOS_ROOT_ACCESS_KEY: expected 3 to 128 characters of A-Z a-z 0-9 _ . + = @ -"
+        )
+    if secret and (
+        len(secret) < SECRET_KEY_CHARS_MIN or not secret.isprintable() or not secret.isascii()
+    ):
+        problems.append(
+            f"SOS_ROOT_SECRET_KEY: expected at least {SECRET_KEY_CHARS_MIN} printable characters"
+        )
+    if secret != secret.strip():
+        draft.warnings.append(
+            "SOS_ROOT_SECRET_KEY starts or ends with a space, which is part of the secret: "
+            "clients must sign with it"
+        )
+    key, path = given.cluster_key, given.cluster_key_file
+    if key and path:
+        problems.append("SOS_CLUSTER_KEY and --cluster-key-file: give one of them")
+    elif path:
+        try:
+            key = read_cluster_key(path)
+        except ValueError as error:
+            problems.append(f"--cluster-key-file {path}: {error}")
+    elif key.encode(errors="replace").decode() != key:
+        problems.append("SOS_CLUSTER_KEY is not UTF-8 text (try: openssl rand -hex 32)")
+    if key and len(key) < CLUSTER_KEY_CHARS_MIN:
+        problems.append(
+            f"the cluster key is too short: it needs at least {CLUSTER_KEY_CHARS_MIN} characters"
+        )
+    if not key and not path and not is_alone:
+        problems.append(
+            "the cluster key is missing: set SOS_CLUSTER_KEY or --cluster-key-file "
+            "to the same secret on every node (for example: openssl rand -hex 32)"
+        )
+    if len(problems) > before:
+        return None
+    return replace(given, cluster_key=key)
+
+
+def read_cluster_key(path: str) -> str:
+    """The key in a cluster key file. Compare keys through ``sos.config.cluster_key.plain_key``.
+
+    Raises: ValueError that names the cause.
+    """
+    try:
+        key = key_from_file(read_file(path))
+    except ValueError as error:
+        raise ValueError(f"cannot be read: {error}") from error
+    if not trim(key):
+        raise ValueError("the file is empty")
+    return key
+
+
+def _assemble_test(draft: Draft) -> TestConfig:
+    test = TestConfig(**draft.given["test"])
+    if not test.enabled:
+        draft.problems.extend(
+            f"{setting.key}: for tests only, needs SOS_TEST_MODE=1"
+            for setting in SETTINGS
+            if setting.section == "test" and getattr(test, setting.name) != setting.default
+        )
+    return test

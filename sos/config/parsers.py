@@ -1,0 +1,207 @@
+"""The formats of setting values: how each is parsed, and how help shows it. Pure.
+
+Every parser raises ValueError with a message that says what it expected.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Callable
+from fractions import Fraction
+from typing import Final
+
+from sos.base.limits import MIB
+from sos.base.text_input import BYTE_ORDER_MARK, split_list
+from sos.base.values import value
+from sos.net.address import Address, parse_address, parse_http_listener, parse_listener
+
+NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
+_REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
+_DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
+_SIZE: Final = re.compile(
+    r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
+    re.IGNORECASE,
+)
+_TRUE: Final = ("true", "yes", "on", "1")
+_FALSE: Final = ("false", "no", "off", "0")
+
+
+@value(kw_only=False)
+class Format:
+    """A kind of value. ``placeholder`` stands for the value in ``--help``."""
+
+    placeholder: str
+    parse: Callable[[str], object]
+    is_path: bool = False  # The loader expands ``~`` before parsing.
+    keeps_blanks: bool = False  # ``parse`` receives the text untrimmed.
+    is_list: bool = False
+    accumulates: bool = False  # A repeated flag extends the list instead of replacing it.
+    is_size: bool = False  # Help shows the default with a unit.
+
+
+@value()
+class Seed:
+    """A node name and its node-to-node address, as in an entry of ``--seeds``."""
+
+    name: str
+    address: Address
+
+
+def one_of(*choices: str) -> Format:
+    """The format of a choice among lower-case words. Input may be in any case."""
+
+    def parse(text: str) -> str:
+        if text.lower() not in choices:
+            raise ValueError(f"expected {', '.join(choices[:-1])} or {choices[-1]}")
+        return text.lower()
+
+    return Format("|".join(choices), parse)
+
+
+def parse_seeds(text: str) -> tuple[Seed, ...]:
+    """Parse a list of NAME=HOST:PORT."""
+    seeds = []
+    for item in split_list("=".join(part.strip() for part in text.split("="))):
+        name, equals, address = item.partition("=")
+        if not equals or not NAME_PATTERN.match(name):
+            raise ValueError(f"{item!r} is not NAME=HOST:PORT (names: a-z, 0-9 and -, at most 32)")
+        try:
+            seeds.append(Seed(name=name, address=parse_address(address)))
+        except ValueError as error:
+            raise ValueError(f"{item!r}: {error}") from error
+    return tuple(seeds)
+
+
+def _parse_seed_list(text: str) -> tuple[Seed, ...]:
+    """Reject an empty list: an unset shell variable must not form a cluster of one."""
+    if not text.strip():
+        raise ValueError("the list is empty; for a cluster of one leave it out")
+    return parse_seeds(text)
+
+
+def _parse_join(text: str) -> tuple[Address, ...]:
+    """Reject an empty list: an unset shell variable must not form a new cluster."""
+    if not text.strip():
+        raise ValueError("the list is empty; name node addresses of the cluster to join")
+    addresses = []
+    for item in split_list(text):
+        try:
+            addresses.append(parse_address(item))
+        except ValueError as error:
+            raise ValueError(f"{item!r}: {error}") from error
+    return tuple(addresses)
+
+
+def _parse_level(text: str) -> object:
+    level = "warning" if text.lower() == "warn" else text
+    return one_of("debug", "info", "warning", "error").parse(level)
+
+
+def _parse_name(text: str) -> str:
+    if not NAME_PATTERN.match(text):
+        raise ValueError("a node name has 1 to 32 characters of a-z, 0-9 and -")
+    return text
+
+
+def _parse_region(text: str) -> str:
+    if not _REGION.fullmatch(text):
+        raise ValueError("a region has 1 to 32 characters of a-z, 0-9 and -")
+    return text
+
+
+def _parse_domain(text: str) -> str:
+    if text and not _DOMAIN.fullmatch(text):
+        raise ValueError("expected a host name, as clients send it")
+    return text.lower()
+
+
+def _parse_gateways(text: str) -> int:
+    count = int(text) if text.isascii() and text.isdigit() else 0
+    if not 1 <= count <= 64:
+        raise ValueError("expected a number from 1 to 64")
+    return count
+
+
+def _parse_bool(text: str) -> bool:
+    if text.lower() not in _TRUE + _FALSE:
+        raise ValueError("expected true or false (also yes or no, on or off, 1 or 0)")
+    return text.lower() in _TRUE
+
+
+def _parse_networks(text: str) -> tuple[str, ...]:
+    return tuple(_parse_network(item) for item in split_list(text))
+
+
+def _parse_network(text: str) -> str:
+    try:
+        interface = ipaddress.ip_interface(text)
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IP address or a network such as 10.0.0.0/8") from None
+    if int(interface.ip) != int(interface.network.network_address):
+        raise ValueError(
+            f"{text!r} is ambiguous: write {interface.ip} for one proxy, "
+            f"or {interface.network} for its whole network"
+        )
+    return str(interface.network)
+
+
+def _parse_size(text: str) -> int:
+    if not (match := _SIZE.fullmatch(text)):
+        raise ValueError("expected a number of bytes, or a size such as 512MB or 1GiB")
+    number, prefix = match["number"], (match["prefix"] or "").upper()
+    if prefix and not match["binary"] and not match["byte"]:
+        # Docker and systemd read 1G as 2**30, Kubernetes as 10**9.
+        raise ValueError(f"the unit is ambiguous: write {number}{prefix}iB or {number}{prefix}B")
+    if "." in number.removesuffix(".0") and not prefix:  # TOML reads 1e9 as a float.
+        raise ValueError("expected a whole number of bytes, without separators")
+    power = "KMGT".index(prefix) + 1 if prefix else 0
+    size = int(Fraction(number) * (1024 if match["binary"] else 1000) ** power)
+    if size == 0:
+        raise ValueError("expected a number of bytes above zero")
+    return size
+
+
+def _parse_rate(text: str) -> int:
+    return _parse_size(text.removesuffix("/s"))
+
+
+def _parse_resync_rate(text: str) -> int:
+    if (rate := _parse_rate(text)) < MIB:
+        raise ValueError("expected at least 1MiB per second")
+    return rate
+
+
+def _parse_seconds(text: str) -> float:
+    seconds = float(text)
+    if not 0 < seconds < 1e9:
+        raise ValueError("expected a number of seconds")
+    return seconds
+
+
+def parse_root_secret(text: str) -> str:
+    """Keep spaces, because an existing cluster may have a secret that starts or ends with one."""
+    return text.strip("\t\r\n" + BYTE_ORDER_MARK)
+
+
+TEXT: Final = Format("TEXT", str)
+BOOLEAN: Final = Format("true|false", _parse_bool)
+SECONDS: Final = Format("SECONDS", _parse_seconds)
+SIZE: Final = Format("SIZE", _parse_size, is_size=True)
+RATE: Final = Format("SIZE", _parse_rate, is_size=True)
+RESYNC_RATE: Final = Format("SIZE", _parse_resync_rate, is_size=True)
+FILE: Final = Format("FILE", str, is_path=True)
+DIRECTORY: Final = Format("DIR", str, is_path=True)
+LISTENER: Final = Format("HOST:PORT", parse_listener)
+HTTP_LISTENER: Final = Format("HOST:PORT", parse_http_listener)
+NODE_NAME: Final = Format("NAME", _parse_name)
+REGION: Final = Format("NAME", _parse_region)
+DOMAIN: Final = Format("DOMAIN", _parse_domain)
+GATEWAY_COUNT: Final = Format("N", _parse_gateways)
+LOG_LEVEL: Final = Format("LEVEL", _parse_level)
+SEED_LIST: Final = Format("NAME=HOST:PORT,...", _parse_seed_list, is_list=True)
+JOIN_LIST: Final = Format("HOST:PORT,...", _parse_join, is_list=True)
+DIAL_LIST: Final = Format("NAME=HOST:PORT,...", parse_seeds, is_list=True)
+NETWORK_LIST: Final = Format("CIDR,...", _parse_networks, is_list=True, accumulates=True)
+ROOT_SECRET: Final = Format("SECRET", parse_root_secret, keeps_blanks=True)
+CLUSTER_KEY: Final = Format("SECRET", str, keeps_blanks=True)

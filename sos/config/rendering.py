@@ -1,0 +1,72 @@
+"""Renders settings for people: `sos config check`, ``--help`` and the reference table. Pure."""
+
+from __future__ import annotations
+
+import json
+
+from sos.base.limits import GIB, KIB, MIB
+from sos.config.model import SETTINGS, Config
+from sos.config.parsers import Seed
+from sos.config.settings import Setting
+
+
+def describe(config: Config) -> str:
+    """The configuration as a TOML file that ``load`` accepts. Secrets show only as set or not."""
+    sections: dict[str, list[str]] = {}
+    for setting in SETTINGS:
+        if setting.section == "test" and not config.test.enabled:
+            continue
+        lines, value = sections.setdefault(setting.section, []), setting.value_in(config)
+        if setting.option.is_secret:
+            lines.append(f"# {setting.name}: {'set' if value else 'not set'}")
+        # The key file is reported through the key. The loader would reject an empty list of nodes.
+        elif setting.section != "secrets" and value != ():
+            lines.append(f"{setting.name} = {toml_value(value)}")
+    sections["secrets"] = sections.pop("secrets")  # This section comes last.
+    tables = (f"[{section}]\n" + "\n".join(lines) for section, lines in sections.items())
+    return "".join(f"# warning: {text}\n" for text in config.warnings) + "\n\n".join(tables)
+
+
+def toml_value(value: object) -> str:
+    """The value of a setting in TOML syntax."""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, int | float):
+        return str(value)
+    if isinstance(value, tuple):
+        items = (f"{one.name}={one.address}" if isinstance(one, Seed) else one for one in value)
+        return '"' + ",".join(map(str, items)) + '"'
+    return json.dumps(str(value), ensure_ascii=False)  # TOML and JSON share their escapes.
+
+
+def flag_help(setting: Setting) -> str:
+    """The help text of a flag, followed by its default."""
+    default = setting.option.default_text or _literal_default(setting)
+    if not default:
+        return setting.option.help
+    note = default if default == "required" else f"default: {default}"
+    return f"{setting.option.help} [{note}]"
+
+
+def reference_table() -> str:
+    """The Markdown table of settings in docs/configuration.md."""
+    rows = ["| flag | variable | TOML | default | meaning |", "|---|---|---|---|---|"]
+    for setting in SETTINGS:
+        if setting.is_documented:
+            option, literal = setting.option, _literal_default(setting)
+            flag = f" `{option.flag}`" if setting.is_on_command_line else ""
+            default = option.default_text or (f"`{literal}`" if literal else "none")
+            rows.append(
+                f"|{flag} | `{setting.variable}` | `{setting.key}` | {default} | {option.help} |"
+            )
+    return "\n".join(rows) + "\n"
+
+
+def _literal_default(setting: Setting) -> str:
+    """The default as a person would type it, or "" if it is empty."""
+    default = setting.default
+    if setting.option.format.is_size and isinstance(default, int):
+        for unit_bytes, unit in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
+            if default % unit_bytes == 0:
+                return f"{default // unit_bytes}{unit}"
+    return "" if default is None else toml_value(default).strip('"')
