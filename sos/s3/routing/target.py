@@ -106,6 +106,23 @@ class Target(NamedTuple):
     key: str = ""
     selector: str = ""
 
+    @property
+    def label(self) -> str:
+        """The ``operation`` label of metrics and logs."""
+        return self.kind.value
+
+    @property
+    def is_preflight(self) -> bool:
+        return self.kind is Kind.PREFLIGHT
+
+    @property
+    def is_form_upload(self) -> bool:
+        return self.kind is Kind.POST_OBJECT
+
+    @property
+    def discovers_region(self) -> bool:
+        return self.kind in (Kind.GET_BUCKET_LOCATION, Kind.LIST_BUCKETS)
+
 
 # Selectors whose GET has a truthful answer (s3.md 1.4), on the resource named here.
 TRUTHFUL_ON_BUCKETS: Final = frozenset(
