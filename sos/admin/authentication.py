@@ -1,7 +1,7 @@
 """Decides which credential signed an admin request, and whether it is still valid.
 
-A node's catalog may be stale, so a read barrier precedes the decision. Without a majority, the local
-catalog decides who may list damaged objects, and all other requests are refused as unavailable.
+A node's catalog may be stale, so a read barrier precedes the decision. If no majority confirms the
+barrier, the request fails as unavailable. A route can relax both rules in its ``AuthPolicy``.
 """
 
 from __future__ import annotations
@@ -9,24 +9,24 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
 from sos.admin import directory_proof
+from sos.admin.messages import Request
 from sos.admin.proof import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, Proof
 from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:
-    from sos.admin.http import Request
     from sos.catalog.schema.model import AccessKeyRecord
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 # Stands for the access key of a member change that the data directory signed. No key has this id.
 DIRECTORY_SIGNER: Final = "!data-directory"
-ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # in a warning of the status
+ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # `sos doctor` looks for this in warnings
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8
 
-_NOT_PROVED: Final = "not signed with the root secret key, or its challenge is used up"
+_NOT_SIGNED: Final = "not signed with the root secret key, or its challenge is used up"
 _UNKNOWN_SIGNER: Final = (
     "not signed with the root secret key: the secret is wrong, or `sos key rotate-root` has "
     "replaced it; DATA/root-keys on each node has the current one"
@@ -45,11 +45,39 @@ _UNCONFIRMED: Final = (
 
 
 class Credential(enum.StrEnum):
-    """What signed a request. See ``Authenticator._secrets`` for where each is accepted."""
+    """The kind of secret that signed a request."""
 
     ROOT_KEY = "root-key"
     CLUSTER_KEY = "cluster-key"
     DATA_DIRECTORY = "data-directory"
+
+
+class Barrier(enum.Enum):
+    """How a route makes sure that the root key has not just been revoked or replaced."""
+
+    REQUIRED = enum.auto()
+    BEST_EFFORT = enum.auto()  # without a majority, this node's catalog decides
+    ON_LEADER = enum.auto()  # the leader checks the key again, after its own barrier
+
+
+class DirectoryAccess(enum.Enum):
+    """When a route accepts write access to the node's data directory as a credential."""
+
+    NEVER = enum.auto()
+    IF_ROOT_REVOKED = enum.auto()
+    ALWAYS = enum.auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AuthPolicy:
+    """How a route authenticates its requests. Every route accepts the root secret key."""
+
+    barrier: Barrier = Barrier.REQUIRED
+    accepts_cluster_key: bool = False
+    directory: DirectoryAccess = DirectoryAccess.NEVER
+
+
+ROOT_KEY_ONLY: Final = AuthPolicy()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +90,9 @@ class Caller:
 
 
 class NotAuthenticated(Exception):
-    """A request is refused. ``access_key``: the root key that signed it, if that is known."""
+    """A request is refused. ``access_key`` is the root key that signed it, if that is known."""
+
+    status: ClassVar[int]
 
     def __init__(self, message: str, access_key: str = "") -> None:
         super().__init__(message)
@@ -72,19 +102,23 @@ class NotAuthenticated(Exception):
 class Forbidden(NotAuthenticated):
     """The request has no valid credential."""
 
+    status = 403
+
 
 class Unconfirmed(NotAuthenticated):
-    """This node cannot tell now whether the credential is valid."""
+    """This node cannot currently determine whether the credential is valid."""
+
+    status = 503
 
 
-class RootSource(Protocol):
-    """Where the root key is looked up."""
+class RootKeySource(Protocol):
+    """Looks up the cluster's root key."""
 
     def root_key(self) -> AccessKeyRecord:
-        """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
+        """Return the root key in this node's catalog, which may be stale. Raises: Unavailable."""
 
     async def catch_up(self) -> bool:
-        """Wait until the catalog has every acknowledged change. False: no majority answered."""
+        """Wait for a read barrier. Returns False if no majority confirmed it."""
 
 
 class Authenticator:
@@ -97,30 +131,32 @@ class Authenticator:
         self._directory = directory
         self._unverified_waiters = 0
 
-    async def authenticate(self, request: Request, source: RootSource) -> Caller:
-        """Use up the request's challenge and return its signer. Raises: NotAuthenticated."""
+    async def authenticate(
+        self, request: Request, policy: AuthPolicy, source: RootKeySource
+    ) -> Caller:
+        """Consume the request's challenge and return its signer. Raises: NotAuthenticated."""
         headers = request.headers
         if CHALLENGE_HEADER not in headers:
-            raise Forbidden(_OLDER_CLIENT if SIGNATURE_HEADER in headers else _NOT_PROVED)
+            raise Forbidden(_OLDER_CLIENT if SIGNATURE_HEADER in headers else _NOT_SIGNED)
         if not self._challenges.is_open(headers[CHALLENGE_HEADER]):
-            raise Forbidden(_NOT_PROVED)
-        caller = self._signer(request, source.root_key())
+            raise Forbidden(_NOT_SIGNED)
+        caller = self._signer(request, policy, source.root_key())
         if caller is None:
             # The signer may be a new root key that this node has not applied yet.
             await self._catch_up_for_unverified(source)
-        elif request.path != "/member":  # the leader checks the key again, after its own barrier
+        elif policy.barrier is not Barrier.ON_LEADER:
             is_current = await source.catch_up()
-            if not is_current and request.path != "/damaged":
+            if not is_current and policy.barrier is Barrier.REQUIRED:
                 raise Unconfirmed(_UNCONFIRMED, caller.access_key)
-        caller = self._signer(request, source.root_key())
+        caller = self._signer(request, policy, source.root_key())
         if caller is None:
             raise Forbidden(_UNKNOWN_SIGNER)
         if not self._challenges.use(caller.proof.challenge):
-            raise Forbidden(_NOT_PROVED)
+            raise Forbidden(_NOT_SIGNED)
         return caller
 
-    async def _catch_up_for_unverified(self, source: RootSource) -> None:
-        """Raises: Unconfirmed."""
+    async def _catch_up_for_unverified(self, source: RootKeySource) -> None:
+        """Wait for a read barrier on behalf of an unknown signer. Raises: Unconfirmed."""
         if self._unverified_waiters >= _UNVERIFIED_WAITERS_MAX:
             raise Unconfirmed("too many requests with an unknown signature are waiting: try again")
         self._unverified_waiters += 1
@@ -130,9 +166,9 @@ class Authenticator:
         finally:
             self._unverified_waiters -= 1
 
-    def _signer(self, request: Request, root: AccessKeyRecord) -> Caller | None:
-        """Raises: Forbidden, if ``root`` signed and is revoked."""
-        for credential, secret in self._secrets(request, root):
+    def _signer(self, request: Request, policy: AuthPolicy, root: AccessKeyRecord) -> Caller | None:
+        """Return the signer, if it is known. Raises: Forbidden, if a revoked ``root`` signed."""
+        for credential, secret in self._secrets(request, policy, root):
             proof = Proof.verified(
                 secret,
                 method=request.method,
@@ -149,17 +185,18 @@ class Authenticator:
             return Caller(credential=credential, proof=proof, access_key=root.access_key)
         return None
 
-    def _secrets(self, request: Request, root: AccessKeyRecord) -> Iterator[tuple[Credential, str]]:
-        """The secrets that may sign ``request``."""
-        # First, so that a revoked root secret is refused even if it equals the cluster key.
+    def _secrets(
+        self, request: Request, policy: AuthPolicy, root: AccessKeyRecord
+    ) -> Iterator[tuple[Credential, str]]:
+        """Yield the secrets that may sign ``request``."""
+        # The root secret is first, so that it is refused when revoked even if it equals the
+        # cluster key.
         yield Credential.ROOT_KEY, root.secret_key
-        is_rotation = (request.method, request.path) == ("POST", ROTATE_ROOT_PATH)
-        # A lost member of an older release blocks the rotation, so its removal must not need one.
-        is_rescue = (request.method, request.path) == ("POST", "/member") and not root.enabled
-        if not (is_rotation or is_rescue):
-            return
-        if is_rotation and self._cluster_key:
+        if policy.accepts_cluster_key and self._cluster_key:
             yield Credential.CLUSTER_KEY, self._cluster_key
-        challenge = request.headers[CHALLENGE_HEADER]
-        if secret := directory_proof.read_secret(self._directory, challenge):
-            yield Credential.DATA_DIRECTORY, secret
+        if policy.directory is DirectoryAccess.ALWAYS or (
+            policy.directory is DirectoryAccess.IF_ROOT_REVOKED and not root.enabled
+        ):
+            challenge = request.headers[CHALLENGE_HEADER]
+            if secret := directory_proof.read_secret(self._directory, challenge):
+                yield Credential.DATA_DIRECTORY, secret

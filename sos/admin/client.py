@@ -1,69 +1,70 @@
-"""Asks a node's admin listener, for the command line and for `demo`."""
+"""The blocking client of the admin port, which the command line uses."""
 
 from __future__ import annotations
 
-import http.client
 import json
 import secrets
-import socket
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
-from sos.admin.fallback_server import WAITS_FIELD
+from sos.admin.fallback_server import WAITING_FIELD
+from sos.admin.messages import JsonObject
 from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
 from sos.base.errors import SosError
 from sos.config.loader import Address
 
 ANSWER_S_MAX: Final = 15.0
-_ANSWER_BYTES_MAX: Final = 16 * 1024 * 1024
-_WORDS_CHARS_MAX: Final = 400
-_RIGHT_ADDRESS: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
-
+_MESSAGE_CHARS_MAX: Final = 400
+_ADDRESS_ADVICE: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
 
 # Provides the secret that signs one request, given the node's challenge.
 SecretSource = Callable[[str], AbstractContextManager[str]]
 
 
 class AdminUnreachable(SosError):
-    """No answer from the admin listener."""
+    """The admin port did not respond."""
 
 
 class AnswerLost(AdminUnreachable):
-    """A signed request was sent and not answered, so the node may have carried it out."""
+    """A signed request got no response, so the node may have carried it out."""
 
 
 class WaitsForRoom(AdminUnreachable):
-    """Only the supervisor answers: the node starts again once its disk has room."""
+    """Only the supervisor responds. It restarts the node once the disk has free space."""
 
 
 class AdminRefused(SosError):
-    """An answer, but not the one that was asked for; asking again gives the same."""
+    """The response was an error, or did not come from a node of this cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminAnswer:
-    """``body`` is the JSON document, or the text of a plain answer."""
+    """A response. ``body`` is the decoded JSON, or the text if the body is not JSON."""
 
     status: int
     body: Any
 
     @property
-    def words(self) -> str:
-        """What it says, as one short line: it may come from anybody."""
-        said = self.field("error") or self.body
-        return for_terminal(" ".join(str(said)[:_WORDS_CHARS_MAX].split()))
+    def message(self) -> str:
+        """The error or the body as one short, printable line. Any server may have sent it."""
+        text = str(self.field("error") or self.body)
+        return for_terminal(" ".join(text[:_MESSAGE_CHARS_MAX].split()))
 
     def field(self, name: str) -> Any:  # noqa: ANN401 - JSON
-        """Of a document; None if it is not there."""
+        """Return a field of the JSON object, or None if there is no such field."""
         return self.body.get(name) if isinstance(self.body, dict) else None
 
 
 def for_terminal(text: str) -> str:
-    """What others wrote, for a terminal: control characters as escapes."""
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
+    """Escape the control characters in untrusted text, so that it is safe to print."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def fixed_secret(secret: str) -> SecretSource:
+    """Return a source that provides ``secret`` for every challenge."""
+    return lambda _: nullcontext(secret)
 
 
 def ask(
@@ -71,22 +72,20 @@ def ask(
     method: str,
     path: str,
     *,
-    body: dict[str, Any] | None = None,
+    body: JsonObject | None = None,
     root_secret_key: str | None = None,
     timeout_s: float = ANSWER_S_MAX,
 ) -> AdminAnswer:
-    """One request; with ``root_secret_key`` a proved one (``proof``). Raises: AdminUnreachable, AdminRefused."""
+    """Send one request, signed if ``root_secret_key`` is given.
+
+    Raises: AdminUnreachable, AdminRefused.
+    """
     payload = b"" if body is None else json.dumps(body).encode()
     if root_secret_key is not None:
         source = fixed_secret(root_secret_key)
         return ask_signed(address, method, path, payload, source, timeout_s=timeout_s)
     with closing(_Connection(address, timeout_s)) as connection:
-        return _answer(*connection.ask(method, path, payload, {}))
-
-
-def fixed_secret(secret: str) -> SecretSource:
-    """A source that provides ``secret`` for every challenge."""
-    return lambda _: nullcontext(secret)
+        return _decode(*connection.request(method, path, payload, {}))
 
 
 def ask_signed(
@@ -98,7 +97,10 @@ def ask_signed(
     *,
     timeout_s: float = ANSWER_S_MAX,
 ) -> AdminAnswer:
-    """Send one signed request. Raises: AdminUnreachable, AdminRefused, and what ``source`` raises."""
+    """Fetch a challenge, send one signed request and unseal the response.
+
+    Raises: AdminUnreachable, AdminRefused, and what ``source`` raises.
+    """
     with closing(_Connection(address, timeout_s)) as connection:
         challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
         with source(challenge) as secret:
@@ -106,15 +108,15 @@ def ask_signed(
                 secret, challenge=challenge, nonce=nonce, method=method, path=path, body=payload
             )
             try:
-                status, text = connection.ask(method, path, payload, proof.headers)
+                status, body = connection.request(method, path, payload, proof.headers)
             except AdminUnreachable as error:
-                raise AnswerLost(f"{error}; it may have done what was asked") from error
-    opened = proof.unseal(text) if status == 200 else text
-    if opened is None:
+                raise AnswerLost(f"{error}; the request may have been applied") from error
+    plaintext = proof.unseal(body) if status == 200 else body
+    if plaintext is None:
         raise AdminRefused(
-            f"what answers at {address} is no node of this cluster: {_RIGHT_ADDRESS}"
+            f"the server at {address} is not a node of this cluster: {_ADDRESS_ADVICE}"
         )
-    return _answer(status, opened)
+    return _decode(status, plaintext)
 
 
 def ask_document(
@@ -122,96 +124,80 @@ def ask_document(
     method: str,
     path: str,
     *,
-    body: dict[str, Any] | None = None,
+    body: JsonObject | None = None,
     root_secret_key: str | None = None,
     has: str | None = None,
     timeout_s: float = ANSWER_S_MAX,
-) -> dict[str, Any]:
-    """The JSON of a success. ``has``: a field by which the answer of a node is known, where nothing proves it.
+) -> JsonObject:
+    """Send one request and return the JSON object of its 200 response.
+
+    ``has`` names a field that the object must contain. The response of a public route is not
+    sealed, so this field is what distinguishes a node from another server.
 
     Raises: AdminUnreachable, AdminRefused.
     """
-    answer = ask(
+    response = ask(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
-    if answer.status != 200:
-        raise AdminRefused(f"the node at {address} answered {answer.status}: {answer.words}")
-    if not isinstance(answer.body, dict) or (has is not None and has not in answer.body):
-        raise AdminRefused(f"what answers at {address} is no node: {_RIGHT_ADDRESS}")
-    return answer.body
+    if response.status != 200:
+        raise AdminRefused(f"the node at {address} answered {response.status}: {response.message}")
+    if not isinstance(response.body, dict) or (has is not None and has not in response.body):
+        raise _not_a_node(address)
+    return response.body
 
 
 class _Connection:
-    def __init__(self, address: Address, timeout_s: float) -> None:
-        self._address = address
-        self._timeout_s = timeout_s
-        self._http = http.client.HTTPConnection(address.host, address.port, timeout=timeout_s)
+    """An HTTP connection that recognizes the servers that may answer in place of a node."""
 
-    def ask(
+    def __init__(self, address: Address, timeout_s: float) -> None:
+        # `sos --help` imports every command, and must not wait for aiohttp to load.
+        from sos.admin import http_client
+
+        self._address = address
+        self._http = http_client.HttpConnection(address, timeout_s)
+        self._request_failed = http_client.RequestFailed
+
+    def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
-        """Status and body. Raises: AdminUnreachable."""
-        headers = {"Content-Type": "application/json", **headers}
+        """Return the status and the body of the response. Raises: AdminUnreachable."""
         try:
-            self._http.request(method, path, body=payload, headers=headers)
-            with _deadline(self._http.sock, self._timeout_s):
-                response = self._http.getresponse()
-                text = response.read(_ANSWER_BYTES_MAX)
-        except (OSError, http.client.HTTPException) as error:
-            reason = getattr(error, "strerror", None) or type(error).__name__
-            if isinstance(error, TimeoutError):
-                reason = f"none within {self._timeout_s:.0f} s"
+            status, body = self._http.request(method, path, payload, headers)
+        except self._request_failed as error:
             raise AdminUnreachable(
-                f"no answer from the admin listener at {self._address}: {reason}"
+                f"no answer from the admin listener at {self._address}: {error}"
             ) from error
-        if text.startswith(b"<?xml"):
-            raise AdminUnreachable(f"{self._address} is an S3 port: {_RIGHT_ADDRESS}")
-        if response.status == 503 and (answer := _answer(503, text)).field(WAITS_FIELD):
-            raise WaitsForRoom(answer.words)
-        return response.status, text
+        if body.startswith(b"<?xml"):
+            raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
+        if status == 503 and (response := _decode(status, body)).field(WAITING_FIELD):
+            raise WaitsForRoom(response.message)
+        return status, body
 
     def challenge(self) -> str:
-        """Raises: AdminUnreachable, AdminRefused."""
-        answer = _answer(*self.ask("GET", CHALLENGE_PATH, b"", {}))
-        challenge = answer.field("challenge")
+        """Fetch a challenge. Raises: AdminUnreachable, AdminRefused."""
+        response = _decode(*self.request("GET", CHALLENGE_PATH, b"", {}))
+        challenge = response.field("challenge")
         if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
             return challenge
-        # Its kind of proof is never given: anybody could ask for one so, and use it.
-        if answer.field("error") == "no such route":
+        # The client never falls back to the older signature without a challenge. Any server could
+        # obtain such a signature by claiming to be old, and then replay it.
+        if response.field("error") == "no such route":
             raise AdminRefused(
-                f"the node at {self._address} runs an older release: ask one that is upgraded, or use the `sos` of that release"
+                f"the node at {self._address} runs an older release: ask an upgraded node, or use "
+                "the `sos` of that release"
             )
-        raise AdminRefused(f"what answers at {self._address} is no node: {_RIGHT_ADDRESS}")
+        raise _not_a_node(self._address)
 
     def close(self) -> None:
         self._http.close()
 
 
-@contextmanager
-def _deadline(connection: socket.socket, seconds: float) -> Iterator[None]:
-    """For all reads together: a socket's own time-out begins again with each byte. Raises: TimeoutError."""
-    is_over = threading.Event()
-    # Its own descriptor: ``http.client`` closes the other one when it sees fit.
-    with connection.dup() as own:
-
-        def end() -> None:
-            is_over.set()
-            with suppress(OSError):
-                own.shutdown(socket.SHUT_RDWR)
-
-        timer = threading.Timer(seconds, end)
-        timer.start()
-        try:
-            yield
-        finally:
-            timer.cancel()
-            timer.join()
-            if is_over.is_set():
-                raise TimeoutError
+def _not_a_node(address: Address) -> AdminRefused:
+    return AdminRefused(f"the server at {address} is not a node: {_ADDRESS_ADVICE}")
 
 
-def _answer(status: int, text: bytes) -> AdminAnswer:
+def _decode(status: int, body: bytes) -> AdminAnswer:
     try:
-        return AdminAnswer(status=status, body=json.loads(text))
+        return AdminAnswer(status=status, body=json.loads(body))
     except (ValueError, RecursionError):
-        return AdminAnswer(status=status, body=text.decode(errors="replace"))
+        return AdminAnswer(status=status, body=body.decode(errors="replace"))

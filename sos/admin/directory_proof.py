@@ -22,7 +22,7 @@ def _path(directory: str, challenge: str) -> str:
 
 
 def _node_user(directory: str) -> int:
-    """The user that the node runs as, who need not own the directory itself. Raises: OSError."""
+    """Return the node's user id, which need not own the directory itself. Raises: OSError."""
     return os.stat(os.path.join(directory, "identity")).st_uid
 
 
@@ -44,7 +44,7 @@ def placed_secret(directory: str, challenge: str) -> Iterator[str]:
 
 
 def read_secret(directory: str, challenge: str) -> str | None:
-    """The secret that the node's own user has placed for ``challenge``, if there is one."""
+    """Return the secret that the node's own user has placed for ``challenge``, if any."""
     flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
     try:
         with open(os.open(_path(directory, challenge), flags), encoding="ascii") as stream:

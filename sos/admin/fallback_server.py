@@ -1,6 +1,7 @@
-"""What answers at the admin port while a node without processes waits for room (docs/decisions/0111).
+"""Answers on the admin port while a node is stopped because its disk is full.
 
-Its supervisor has no loop, and must wait for no client: it answers those whose request is there already.
+This server runs in the supervisor, which has no event loop and must never block on a client. It
+therefore does not use aiohttp: it sends a fixed response to the requests that have already arrived.
 """
 
 from __future__ import annotations
@@ -10,36 +11,37 @@ import socket
 from contextlib import suppress
 from typing import Final
 
-WAITS_FIELD: Final = "waits_for_room"
-_CLIENTS_MAX: Final = 64  # of one look
+WAITING_FIELD: Final = "waits_for_room"
+_CLIENTS_PER_CALL_MAX: Final = 64
 _REQUEST_BYTES_MAX: Final = 64 * 1024
-_SILENT_S: Final = 5  # so long the kernel keeps a connection to itself that has sent nothing
+_DEFER_ACCEPT_S: Final = 5  # how long the kernel holds back a connection that has sent nothing
 
 
 class StandIn:
-    """Answers every request with 503 and ``words``. Owns ``listener``."""
+    """Answers every request with 503 and ``message``. Takes ownership of ``listener``."""
 
-    def __init__(self, listener: socket.socket, words: str) -> None:
+    def __init__(self, listener: socket.socket, message: str) -> None:
         listener.setblocking(False)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, _SILENT_S)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, _DEFER_ACCEPT_S)
         self._listener = listener
-        body = json.dumps({"error": words, WAITS_FIELD: True})
-        self._answer = (
+        body = json.dumps({"error": message, WAITING_FIELD: True})
+        self._response = (
             "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n"
             f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}"
         ).encode()
 
     def answer(self) -> None:
-        """Those who have asked since the last call."""
-        for _ in range(_CLIENTS_MAX):
+        """Answer the requests that have arrived since the last call."""
+        for _ in range(_CLIENTS_PER_CALL_MAX):
             try:
                 client, _ = self._listener.accept()
-            except OSError:  # nobody is left; else the next look tries again
+            except OSError:  # the backlog is empty; after any other error, the next call retries
                 return
             with client, suppress(OSError):
                 client.setblocking(False)
-                client.recv(_REQUEST_BYTES_MAX)  # to close it unread would take the answer back
-                client.send(self._answer)
+                # Closing a socket with unread data sends a reset, which would discard the response.
+                client.recv(_REQUEST_BYTES_MAX)
+                client.send(self._response)
 
     def close(self) -> None:
         self._listener.close()

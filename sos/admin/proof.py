@@ -1,10 +1,13 @@
-"""Proof that a request to the admin listener, and its answer, come from who holds the root secret key. Pure.
+"""Signs admin requests and seals their responses with a shared secret. Pure.
 
-    GET /challenge     the node gives a challenge that is good for one request
-    the request        carries it, a nonce of the caller, and an HMAC of both, method, path and body
-    an answer 200      is sealed under a key of that request alone: it may hold a new secret key
+1. The client fetches a challenge with `GET /challenge`. The challenge is valid for one request.
+2. The request carries the challenge, a nonce of the client, and an HMAC over both, the method, the
+   path and the body.
+3. The node encrypts and authenticates (seals) a 200 response with a key that is derived for this
+   request alone, because the response may contain a new secret key.
 
-So whoever records or relays all of it gains nothing (docs/decisions/0105). The root secret key never travels.
+The secret is never sent. An attacker who records or relays the exchange can neither replay the
+request, nor read or forge the response.
 """
 
 from __future__ import annotations
@@ -22,41 +25,41 @@ from sos.base.clock import Clock, IdSource
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"
 SIGNATURE_HEADER: Final = "x-sos-signature"
-RANDOM_BYTES: Final = 16  # of a challenge, and of a nonce
+RANDOM_BYTES: Final = 16  # the size of a challenge and of a nonce
 _NONCE_HEADER: Final = "x-sos-nonce"
-_ONLY_MESSAGE: Final = bytes(12)  # the nonce of the cipher: each key seals one answer
-_GOOD_S: Final = 30.0
-_CHALLENGES_MAX: Final = 8192  # more than the listener gives out in that time
+_CIPHER_NONCE: Final = bytes(12)  # constant, because each key seals only one response
+_CHALLENGE_LIFETIME_S: Final = 30.0
+_CHALLENGES_MAX: Final = 8192  # more than the rate limit allows within one lifetime
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proof:
-    """Of one request. ``challenge`` and ``nonce``: text without a line break."""
+    """The signature of one request, and the key that seals its response."""
 
     challenge: str
     nonce: str
     signature: str
-    answer_key: bytes
+    response_key: bytes
 
     @classmethod
     def of(
         cls, secret: str, *, challenge: str, nonce: str, method: str, path: str, body: bytes
     ) -> Proof:
-        """The same at both ends."""
+        """Sign a request. ``challenge`` and ``nonce`` must not contain a line break."""
         text = "\n".join((challenge, nonce, method, path, hashlib.sha256(body).hexdigest()))
-        signature, answer_key = (
+        signature, response_key = (
             hmac.digest(secret.encode(), f"sos-admin-2 {use}\n{text}".encode(), "sha256")
             for use in ("request", "answer")
         )
         return cls(
-            challenge=challenge, nonce=nonce, signature=signature.hex(), answer_key=answer_key
+            challenge=challenge, nonce=nonce, signature=signature.hex(), response_key=response_key
         )
 
     @classmethod
     def verified(
         cls, secret: str, *, method: str, path: str, headers: Mapping[str, str], body: bytes
     ) -> Proof | None:
-        """The request's proof, if ``secret`` signed it. ``headers``: ASCII, lower-case names."""
+        """Return the request's signature if ``secret`` made it. ``headers`` must be ASCII."""
         challenge, nonce = headers.get(CHALLENGE_HEADER, ""), headers.get(_NONCE_HEADER, "")
         proof = cls.of(
             secret, challenge=challenge, nonce=nonce, method=method, path=path, body=body
@@ -66,45 +69,45 @@ class Proof:
 
     @property
     def headers(self) -> dict[str, str]:
-        """What the request carries."""
+        """The headers that authenticate the request."""
         return {
             CHALLENGE_HEADER: self.challenge,
             _NONCE_HEADER: self.nonce,
             SIGNATURE_HEADER: self.signature,
         }
 
-    def seal(self, answer: bytes) -> bytes:
-        return ChaCha20Poly1305(self.answer_key).encrypt(_ONLY_MESSAGE, answer, None)
+    def seal(self, body: bytes) -> bytes:
+        return ChaCha20Poly1305(self.response_key).encrypt(_CIPHER_NONCE, body, None)
 
     def unseal(self, sealed: bytes) -> bytes | None:
-        """None: whoever answered has not got the root secret key, or answered another request."""
+        """Decrypt a response. Returns None if it was sealed for another secret or request."""
         try:
-            return ChaCha20Poly1305(self.answer_key).decrypt(_ONLY_MESSAGE, sealed, None)
+            return ChaCha20Poly1305(self.response_key).decrypt(_CIPHER_NONCE, sealed, None)
         except InvalidTag:
             return None
 
 
 class Challenges:
-    """Those that a node has given out and nobody has used."""
+    """The challenges that a node has issued and that no request has used yet."""
 
     def __init__(self, clock: Clock, ids: IdSource) -> None:
         self._clock = clock
         self._ids = ids
-        self._good_until_s: dict[str, float] = {}  # the oldest first
+        self._expiry_s: dict[str, float] = {}  # oldest first
 
     def new(self) -> str:
-        if len(self._good_until_s) >= _CHALLENGES_MAX:
-            del self._good_until_s[next(iter(self._good_until_s))]
+        if len(self._expiry_s) >= _CHALLENGES_MAX:
+            del self._expiry_s[next(iter(self._expiry_s))]
         challenge = self._ids.random_bytes(RANDOM_BYTES).hex()
-        self._good_until_s[challenge] = self._clock.monotonic() + _GOOD_S
+        self._expiry_s[challenge] = self._clock.monotonic() + _CHALLENGE_LIFETIME_S
         return challenge
 
     def is_open(self, challenge: str) -> bool:
         """Whether this node issued ``challenge``, and it is neither used nor expired."""
-        return self._clock.monotonic() <= self._good_until_s.get(challenge, -inf)
+        return self._clock.monotonic() <= self._expiry_s.get(challenge, -inf)
 
     def use(self, challenge: str) -> bool:
-        """Use up ``challenge``. False if it was not open."""
+        """Consume ``challenge``. Returns False if it was not open."""
         was_open = self.is_open(challenge)
-        self._good_until_s.pop(challenge, None)
+        self._expiry_s.pop(challenge, None)
         return was_open

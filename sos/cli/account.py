@@ -1,4 +1,4 @@
-"""`sos account`: accounts, which own buckets and have access keys of their own."""
+"""`sos account`: lists and creates accounts. An account owns buckets and access keys."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import json
 
 import click
 
-from sos.cli.credentials import data_option
-from sos.cli.key import ask_all, ask_node
+from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, admin_option
 from sos.config.loader import Address
 
@@ -20,15 +19,15 @@ def account() -> None:
 @account.command("list")
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="one JSON list")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
 def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
-    """Show every account, with the names that policies and clients call it by."""
-    root, *others = ask_all(admin, data, "accounts", by="number")
+    """Show every account, with the identifiers that policies and clients use for it."""
+    root, *others = list_as_root(admin, data, "accounts", by="number")
     rows = [root, *sorted(others, key=lambda row: row["name"])]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    # Not a table of rich: an id that is cut to the width of a window is of no use.
+    # A rich table would truncate ids to the terminal's width.
     width = max(len(row["name"]) for row in rows)
     click.echo(f"{'name':{width}}  {'number':12}  canonical id")
     for row in rows:
@@ -38,11 +37,11 @@ def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
 @account.command()
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
 @click.argument("name", type=TRIMMED)
 def create(admin: Address, data: str | None, as_json: bool, name: str) -> None:
-    """Make the account NAME; one that is there stays as it is."""
-    row = ask_node(admin, data, "POST", "/accounts", {"name": name})
+    """Create the account NAME. An existing account is left unchanged."""
+    row = request_as_root(admin, data, "POST", "/accounts", {"name": name})
     if as_json:
         click.echo(json.dumps(row, indent=2))
         return

@@ -1,4 +1,8 @@
-"""The root secret key of commands that change something, or name objects: read from a data directory or the environment, never sent."""
+"""The credentials of admin commands, and requests that are signed with the root secret key.
+
+A secret comes from a node's data directory or from the environment. It signs requests, and is never
+sent.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +12,12 @@ from typing import Any, TypeVar
 
 import click
 
+from sos.admin.client import ask_document
+from sos.admin.messages import JsonObject
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
 from sos.config.cluster_key import plain_key
+from sos.config.loader import Address
 from sos.config.settings import parse_root_secret
 from sos.config.user_files import read_cluster_key
 
@@ -18,7 +25,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def data_option(function: Function) -> Function:
-    """``--data DIR`` of a node on this machine."""
+    """Add ``--data DIR``, the data directory of a node on this machine."""
     return click.option(
         "--data",
         metavar="DIR",
@@ -28,12 +35,12 @@ def data_option(function: Function) -> Function:
 
 
 def has_root_secret(data: str | None) -> bool:
-    """Whether the command was given one, or where to read it."""
+    """Whether the command was given a root secret key, or a directory to read it from."""
     return data is not None or bool(environment_root_secret())
 
 
 def root_secret(data: str | None) -> str:
-    """The root secret key; ends the command where there is none."""
+    """Return the root secret key. Raises: CommandFailed, if there is none."""
     if data is not None:
         return _stored_secret(data)
     secret = environment_root_secret()
@@ -59,12 +66,12 @@ def _stored_secret(data: str) -> str:
 
 
 def environment_root_secret() -> str:
-    """SOS_ROOT_SECRET_KEY as a node reads it; empty if it is not set."""
+    """Return SOS_ROOT_SECRET_KEY, parsed as a node parses it, or "" if it is not set."""
     return parse_root_secret(_from_environment(root_keys_file.SECRET_VARIABLE))
 
 
 def cluster_key(path: str | None) -> str:
-    """The cluster key from ``--cluster-key-file`` or the environment; empty if there is none."""
+    """Return the cluster key from the file ``path`` or the environment, or "" if there is none."""
     if path is None:
         return plain_key(_from_environment("SOS_CLUSTER_KEY"))
     try:
@@ -78,3 +85,22 @@ def _from_environment(variable: str) -> str:
     if text.encode(errors="replace").decode() != text:
         fail(f"{variable} is not UTF-8 text", 2)
     return text
+
+
+def request_as_root(
+    admin: Address, data: str | None, method: str, path: str, body: JsonObject
+) -> JsonObject:
+    """Send a signed request and return its JSON result. Any failure ends the command."""
+    return ask_document(admin, method, path, body=body, root_secret_key=root_secret(data))
+
+
+def list_as_root(admin: Address, data: str | None, resource: str, *, by: str) -> list[JsonObject]:
+    """Fetch every page of a listing. ``by`` is the field that orders its rows."""
+    rows: list[JsonObject] = []
+    after = ""
+    while page := request_as_root(admin, data, "GET", f"/{resource}", {"after": after})[resource]:
+        if page[-1][by] == after:  # an older node ignores ``after`` and returns every row
+            break
+        rows += page
+        after = page[-1][by]
+    return rows

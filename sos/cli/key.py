@@ -1,17 +1,17 @@
-"""`sos key`: access keys. Proved by the root secret key, which is read, never sent."""
+"""`sos key`: lists, creates, rotates and revokes access keys."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import click
 from rich.cells import cell_len, set_cell_size
 
-from sos.admin.client import AdminRefused, ask_document, for_terminal
-from sos.admin.server import ACCESS_LEVELS
+from sos.admin.backend import ACCESS_LEVELS
+from sos.admin.client import AdminRefused, for_terminal
+from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
-from sos.cli.credentials import data_option, root_secret
+from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cli.root_rotation import rotate_root_key
 from sos.config.loader import Address
@@ -26,41 +26,48 @@ def key() -> None:
 @key.command("list")
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="one JSON list")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key, without secrets."""
-    rows = ask_all(admin, data, "keys", by="access_key")
+    rows = list_as_root(admin, data, "keys", by="access_key")
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    # Not a table of rich: that takes a millisecond a row, and cuts ids to the width of a window.
+    # A rich table would take a millisecond per row, and truncate ids to the terminal's width.
     lines = [("access key", "name", "account", "kind", "state", "may"), *map(_cells, rows)]
     widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    for *cells, may in lines:
-        click.echo("  ".join([*map(set_cell_size, cells, widths), may]))
+    for *cells, permissions in lines:
+        click.echo("  ".join([*map(set_cell_size, cells, widths), permissions]))
 
 
-def _cells(row: dict[str, Any]) -> tuple[str, ...]:
+def _cells(row: JsonObject) -> tuple[str, ...]:
     kind = "root" if row["root"] else "user"
     state = "enabled" if row["enabled"] else "revoked"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-    return tuple(map(for_terminal, (*names, kind, state, _may(row))))
+    return tuple(map(for_terminal, (*names, kind, state, _permissions(row))))
 
 
 @key.command()
 @admin_option
 @data_option
-@click.option("--name", default="", help="for people, shown by list")
+@click.option("--name", default="", help="a label that `sos key list` shows")
 @click.option(
-    "--account", type=TRIMMED, default="", help="of this account (default: the root account)"
+    "--account", type=TRIMMED, default="", help="the key's account (default: the root account)"
 )
 @click.option(
-    "--bucket", "buckets", type=TRIMMED, multiple=True, help="only this bucket (may be repeated)"
+    "--bucket",
+    "buckets",
+    type=TRIMMED,
+    multiple=True,
+    help="limit the key to this bucket (repeatable)",
 )
 @click.option(
-    "--prefix", "prefixes", multiple=True, help="only keys that start so (may be repeated)"
+    "--prefix",
+    "prefixes",
+    multiple=True,
+    help="limit the key to objects with this prefix (repeatable)",
 )
 @click.option(
     "--access",
@@ -68,7 +75,7 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
     help="read; write: also change objects; admin (default): also manage the key's buckets",
 )
 @click.option("--read-only", is_flag=True, help="the same as --access read")
-@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
 def create(
     admin: Address,
     data: str | None,
@@ -80,7 +87,7 @@ def create(
     read_only: bool,
     as_json: bool,
 ) -> None:
-    """Make a new access key and print it; the secret is shown this once."""
+    """Create an access key and print it. The secret is shown only once."""
     for bucket in buckets:
         if not is_bucket_name(bucket):
             raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
@@ -96,30 +103,32 @@ def create(
         "access": access if access == "write" else None,
     }
     try:
-        made = ask_node(admin, data, "POST", "/keys", {k: v for k, v in limits.items() if v})
+        pair = request_as_root(admin, data, "POST", "/keys", {k: v for k, v in limits.items() if v})
     except AdminRefused as error:
         if str(error).endswith("unknown: access"):
             fail(f"the node at {admin} is too old for --access write: upgrade every member first")
         raise
-    _show_new(made, as_json)
+    _print_pair(pair, as_json)
 
 
 @key.command()
 @admin_option
 @data_option
-@click.option("--revoke", is_flag=True, help="make ACCESS_KEY invalid at once")
-@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+@click.option("--revoke", is_flag=True, help="also revoke ACCESS_KEY")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
 @click.argument("access_key", type=TRIMMED)
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
-    """Make a new access key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
+    """Create a key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
     body = {"access_key": access_key}
-    _show_new(ask_node(admin, data, "POST", "/keys/rotate", body), as_json)
-    if revoke:  # only now: an answer may be lost, and with it the new secret
+    _print_pair(request_as_root(admin, data, "POST", "/keys/rotate", body), as_json)
+    # The old key is revoked last, because the response with the new secret could have been lost.
+    if revoke:
         try:
-            ask_node(admin, data, "POST", "/keys/revoke", body)
+            request_as_root(admin, data, "POST", "/keys/revoke", body)
         except SosError as error:
             fail(
-                f"the new key works, and {access_key} may still: run `sos key revoke {access_key}` ({error})"
+                f"the new key works, but {access_key} may still be valid: "
+                f"run `sos key revoke {access_key}` ({error})"
             )
 
 
@@ -133,7 +142,7 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
     envvar="SOS_CLUSTER_KEY_FILE",
     help="file with the cluster key (or set SOS_CLUSTER_KEY)",
 )
-@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
 def rotate_root(
     admin: Address, data: str | None, cluster_key_file: str | None, as_json: bool
 ) -> None:
@@ -141,11 +150,11 @@ def rotate_root(
 
     If the root key is revoked or lost, give the cluster key, or --data of the node at --admin.
     """
-    _show_new(rotate_root_key(admin, data, cluster_key_file), as_json)
+    _print_pair(rotate_root_key(admin, data, cluster_key_file), as_json)
 
 
-def _may(row: dict[str, Any]) -> str:
-    """What a key may do, in a few words."""
+def _permissions(row: JsonObject) -> str:
+    """Summarize what a key may do."""
     words = [row["access"]]
     if buckets := row.get("buckets"):
         words.append(f"in {', '.join(buckets)}")
@@ -154,7 +163,7 @@ def _may(row: dict[str, Any]) -> str:
     return " ".join(words)
 
 
-def _show_new(body: dict[str, Any], as_json: bool) -> None:
+def _print_pair(body: JsonObject, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(body, indent=2))
         return
@@ -166,31 +175,12 @@ def _show_new(body: dict[str, Any], as_json: bool) -> None:
 @data_option
 @click.argument("access_key", type=TRIMMED)
 def revoke(admin: Address, data: str | None, access_key: str) -> None:
-    """Make ACCESS_KEY invalid on every node, at once."""
-    answer = ask_node(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
+    """Revoke ACCESS_KEY on every node, with immediate effect."""
+    result = request_as_root(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
     click.echo(f"revoked {access_key}")
-    if answer.get("root"):
+    if result.get("root"):
         click.echo(
             "sos: that was the root key, which admin commands need: `sos key rotate-root` makes a "
             "new one, with --data DIR of the node or with the cluster key",
             err=True,
         )
-
-
-def ask_all(admin: Address, data: str | None, what: str, *, by: str) -> list[dict[str, Any]]:
-    """All pages of a list. ``by``: the field that orders them."""
-    rows: list[dict[str, Any]] = []
-    after = ""
-    while page := ask_node(admin, data, "GET", f"/{what}", {"after": after})[what]:
-        if page[-1][by] == after:  # an older node, which tells all each time
-            break
-        rows += page
-        after = page[-1][by]
-    return rows
-
-
-def ask_node(
-    admin: Address, data: str | None, method: str, path: str, body: dict[str, Any] | None
-) -> dict[str, Any]:
-    """What a node answers to a request that the root secret key proves; anything but a success ends the command."""
-    return ask_document(admin, method, path, body=body, root_secret_key=root_secret(data))

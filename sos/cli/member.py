@@ -1,7 +1,8 @@
-"""`sos member`: who belongs to the cluster, and changes of it.
+"""`sos member`: lists and changes the members of the cluster.
 
-A change is asked for again and again until the cluster says that it is done: what is done already is not done
-again, so a kill of this command, of the node that is asked or of the leader loses nothing, and repeating goes on.
+The command repeats its request until the cluster reports the change as done. The request is
+idempotent, so killing this command, the contacted node or the leader loses no progress: running the
+command again resumes the change.
 """
 
 from __future__ import annotations
@@ -10,32 +11,53 @@ import json
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import click
+import msgspec
 from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
 from sos.admin.client import AdminUnreachable, ask, ask_signed
 from sos.admin.directory_proof import placed_secret
+from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch, s3_address
 from sos.config.loader import Address
 
-_ASK_S: Final = 0.5
-_ANSWER_S_MAX: Final = 10.0
-_SILENT_S_MAX: Final = 20.0  # a node that restarts answers again within this
-_LEADERLESS_S_MAX: Final = 60.0  # an election takes a second, a node's start a few
-_WAIT_S: Final = 15  # a node that was started a moment before has connected by then
-_WAITING: Final = ("add", "replace")  # take --wait
+_POLL_INTERVAL_S: Final = 0.5
+_RESPONSE_S_MAX: Final = 10.0
+_UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
+_LEADERLESS_S_MAX: Final = 60.0  # an election takes about a second, and a node's start a few
+_WAIT_S: Final = 15  # enough for a node that was just started to connect
+_ACTIONS_WITH_WAIT: Final = ("add", "replace")
+_RESUMES: Final = "the same command goes on from where it is"
 _INTERRUPTED: Final = (
-    "interrupted: what was done stays, and a member that `sos member list` shows as leaving still leaves; "
-    "the same command goes on from there"
+    "interrupted: completed steps stay in effect, and a member that `sos member list` shows as "
+    f"leaving is still removed; {_RESUMES}"
 )
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
+
+
+class _Progress(msgspec.Struct, frozen=True):
+    """The response of `POST /member`: how far a change has come."""
+
+    state: str
+    reason: str = ""
+    step: str | None = None
+    progress: dict[str, int] = {}
+    eta_s: float | None = None
+    needs_person: bool = False  # the change is blocked until an operator acts
+
+    def describe(self) -> str:
+        text = self.step or self.reason or "waiting"
+        if self.progress:
+            counts = (f"{what} {count}" for what, count in self.progress.items())
+            text += f" ({', '.join(counts)})"
+        return text if self.eta_s is None else f"{text}, {self.eta_s:.0f} s to go"
 
 
 lost_option = click.option(
@@ -43,7 +65,7 @@ lost_option = click.option(
     type=click.IntRange(min=0),
     default=0,
     metavar="COUNT",
-    help="its disk is lost for good: give up at most so many blobs that only it had",
+    help="accept the loss of up to COUNT blobs that only this member stored",
 )
 wait_option = click.option(
     "--wait",
@@ -52,7 +74,7 @@ wait_option = click.option(
     default=_WAIT_S,
     show_default=True,
     metavar="SECONDS",
-    help="how long to wait for a new node that does not run, or cannot be let in as it is",
+    help="how long to wait for a new node that is not running or cannot be added yet",
 )
 
 
@@ -63,18 +85,19 @@ def member() -> None:
 
 @member.command("list")
 @admin_option
-@click.option("--json", "as_json", is_flag=True, help="one JSON list")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
 def list_members(admin: Address, as_json: bool) -> None:
-    """Show the members, and nodes that wait to become one."""
+    """Show the members, and the nodes that are waiting to join."""
     body = fetch(admin)
     if body["cluster_id"] is None:
         why = "; ".join(body["waiting"]) or "it is starting"
         fail(f"the node at {admin} takes part in no cluster ({why}): ask another with --admin")
     if not body["members"]:
         fail(
-            f"the node at {admin} is no member yet, and cannot tell who is: ask another with --admin"
+            f"the node at {admin} is not a member yet and does not know the members: ask another "
+            "with --admin"
         )
-    rows: list[dict[str, Any]] = [*body["members"], *body.get("waiting_nodes", ())]
+    rows: list[JsonObject] = [*body["members"], *body.get("waiting_nodes", ())]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
@@ -94,7 +117,7 @@ def list_members(admin: Address, as_json: bool) -> None:
     Console(width=None if Console().is_terminal else 140).print(table)
 
 
-def _state(row: dict[str, Any], leader: str) -> str:
+def _state(row: JsonObject, leader: str) -> str:
     if row.get("leaving"):
         return "leaving"
     if not row["voter"]:
@@ -108,7 +131,7 @@ def _state(row: dict[str, Any], leader: str) -> str:
 @wait_option
 @click.argument("node", metavar="NAME=HOST:PORT", type=TRIMMED)
 def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
-    """Let a node in that was started with --join, or take back that it leaves."""
+    """Add a node that was started with --join, or cancel its removal."""
     name, address = _named_address(node)
     _change(admin, data, {"action": "add", "name": name, "address": address}, wait_s)
 
@@ -119,7 +142,7 @@ def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
 @lost_option
 @click.argument("name", metavar="NAME", type=TRIMMED)
 def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
-    """Remove a member, once what it holds lies on enough others."""
+    """Remove a member, once enough other members have replicas of its data."""
     _change(admin, data, {"action": "remove", "name": name, "lost": lost})
 
 
@@ -133,8 +156,8 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
     """Add NEW, then remove OLD."""
     new, address = _named_address(node)
-    document = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
-    _change(admin, data, document, wait_s)
+    change = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
+    _change(admin, data, change, wait_s)
 
 
 @member.command()
@@ -143,7 +166,7 @@ def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, 
 @click.argument("name", metavar="NAME", type=TRIMMED)
 @click.argument("address", metavar="HOST:PORT", type=TRIMMED)
 def move(admin: Address, data: str | None, name: str, address: str) -> None:
-    """Tell the others that a member's node port is at another address now."""
+    """Change the address at which the other members reach a member's node port."""
     _change(admin, data, {"action": "move", "name": name, "address": address})
 
 
@@ -154,88 +177,77 @@ def _named_address(text: str) -> tuple[str, str]:
     return name, address
 
 
-def _change(
-    admin: Address, data: str | None, document: dict[str, Any], wait_s: int = _WAIT_S
-) -> None:
-    """Ask until it is done, or has needed a person for ``wait_s``. Raises: CommandFailed."""
+def _change(admin: Address, data: str | None, change: JsonObject, wait_s: int = _WAIT_S) -> None:
+    """Request a change until it is done, and print the result. Raises: CommandFailed."""
     secret = root_secret(data)
-    more_time = ", or give it more time with --wait" if document["action"] in _WAITING else ""
-    has_worked = False
-    console = Console(stderr=True)
     try:
-        with LiveLine(console) as line:
-            answered_at = led_at = moved_at = time.monotonic()
-            while True:
-                try:
-                    answer = _ask(admin, secret, data, document)
-                    answered_at = time.monotonic()
-                except AdminUnreachable as error:
-                    if not has_worked or time.monotonic() - answered_at > _SILENT_S_MAX:
-                        fail(
-                            f"{error}; ask another node with --admin: the same command goes on from where it is"
-                        )
-                    answer = None
-                now = time.monotonic()
-                state = "unknown" if answer is None else answer["state"]
-                if state != "unknown":
-                    led_at = now
-                elif answer is not None and now - led_at > _LEADERLESS_S_MAX:
-                    fail(
-                        f"{answer['reason']}; given up after {_LEADERLESS_S_MAX:.0f} s: the same command goes on "
-                        "from where it is"
-                    )
-                if state in ("done", "already"):
-                    break
-                if answer is not None and state == "refused":
-                    fail(answer["reason"])
-                has_worked |= state == "working"
-                text = "no answer; asking again" if answer is None else _text(answer)
-                if answer is None or not answer.get("needs_person"):
-                    moved_at = now
-                elif now - moved_at > wait_s:
-                    fail(
-                        f"{text}; given up after {wait_s} s: see that this node runs as it should (its own log tells), "
-                        f"then repeat the command{more_time}"
-                    )
-                line.show(text)
-                time.sleep(_ASK_S)
+        with LiveLine(Console(stderr=True)) as line:
+            result = _poll(admin, secret, data, change, wait_s, line)
     except KeyboardInterrupt:
         raise CommandFailed(_INTERRUPTED, 130) from None
-    assert answer is not None
-    what = "done" if has_worked or state == "done" else "already"
-    click.echo(f"{what}: {answer['reason']}")
+    click.echo(result)
 
 
-def _ask(admin: Address, secret: str, data: str | None, document: dict[str, Any]) -> dict[str, Any]:
-    """What the node says now. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
-    answer = ask(
-        admin, "POST", "/member", body=document, root_secret_key=secret, timeout_s=_ANSWER_S_MAX
+def _poll(
+    admin: Address, secret: str, data: str | None, change: JsonObject, wait_s: int, line: LiveLine
+) -> str:
+    """Repeat the request until the change is done, and return the line that reports it.
+
+    Raises: CommandFailed, if the change is refused, the node stays unreachable or without a leader,
+    or the change has needed an operator for ``wait_s``.
+    """
+    has_started = False
+    reached_at = had_leader_at = unblocked_at = time.monotonic()
+    while True:
+        try:
+            progress = _request(admin, secret, data, change)
+        except AdminUnreachable as error:
+            unblocked_at = time.monotonic()
+            if not has_started or unblocked_at - reached_at > _UNREACHABLE_S_MAX:
+                fail(f"{error}; ask another node with --admin: {_RESUMES}")
+            line.show("no answer; asking again")
+            time.sleep(_POLL_INTERVAL_S)
+            continue
+        now = reached_at = time.monotonic()
+        if progress.state in ("done", "already"):
+            return f"{'done' if has_started else progress.state}: {progress.reason}"
+        if progress.state == "refused":
+            fail(progress.reason)
+        if progress.state != "unknown":
+            had_leader_at = now
+        elif now - had_leader_at > _LEADERLESS_S_MAX:
+            fail(f"{progress.reason}; given up after {_LEADERLESS_S_MAX:.0f} s: {_RESUMES}")
+        has_started |= progress.state == "working"
+        if not progress.needs_person:
+            unblocked_at = now
+        elif now - unblocked_at > wait_s:
+            has_wait = change["action"] in _ACTIONS_WITH_WAIT
+            fail(
+                f"{progress.describe()}; given up after {wait_s} s: check that node's log and "
+                "make sure that it runs, then repeat the command"
+                + (", or give it more time with --wait" if has_wait else "")
+            )
+        line.show(progress.describe())
+        time.sleep(_POLL_INTERVAL_S)
+
+
+def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> _Progress:
+    """Send the request once. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
+    response = ask(
+        admin, "POST", "/member", body=change, root_secret_key=secret, timeout_s=_RESPONSE_S_MAX
     )
-    if answer.status == 403 and data is not None:  # the root key may be revoked
-        payload, source = json.dumps(document).encode(), partial(placed_secret, data)
-        with suppress(OSError):  # the first refusal says more
-            again = ask_signed(admin, "POST", "/member", payload, source, timeout_s=_ANSWER_S_MAX)
-            answer = answer if again.status == 403 else again
-    if not isinstance(answer.body, dict):
-        fail(f"the node at {admin} answered {answer.status}: {answer.words}")
-    if answer.status == 503:
-        needs_person = answer.body.get("needs_person", False)
+    # If the root key is revoked, the node accepts its data directory as the credential.
+    if response.status == 403 and data is not None:
+        payload, source = json.dumps(change).encode(), partial(placed_secret, data)
+        with suppress(OSError):  # the first refusal is the more useful error
+            retry = ask_signed(admin, "POST", "/member", payload, source, timeout_s=_RESPONSE_S_MAX)
+            response = response if retry.status == 403 else retry
+    if not isinstance(response.body, dict):
+        fail(f"the node at {admin} answered {response.status}: {response.message}")
+    if response.status == 503:
+        needs_person = bool(response.field("needs_person"))
         state = "waiting" if needs_person else "unknown"
-        return {
-            "state": state,
-            "reason": answer.words,
-            "needs_person": needs_person,
-        }
-    if answer.status != 200:
-        fail(answer.words, 2 if answer.status == 400 else 1)
-    return answer.body
-
-
-def _text(answer: dict[str, Any]) -> str:
-    """One line of what a change is at."""
-    text = str(answer.get("step") or answer.get("reason") or "waiting")
-    progress = answer.get("progress") or {}
-    if progress:
-        text += " (" + ", ".join(f"{what} {count}" for what, count in progress.items()) + ")"
-    eta = answer.get("eta_s")
-    return text if eta is None else f"{text}, {eta:.0f} s to go"
+        return _Progress(state=state, reason=response.message, needs_person=needs_person)
+    if response.status != 200:
+        fail(response.message, 2 if response.status == 400 else 1)
+    return msgspec.convert(response.body, _Progress)

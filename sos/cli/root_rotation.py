@@ -4,43 +4,44 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from sos.admin.authentication import ROTATE_ROOT_PATH
 from sos.admin.client import AnswerLost, SecretSource, ask_signed, fixed_secret
 from sos.admin.directory_proof import placed_secret
+from sos.admin.messages import JsonObject
 from sos.cli.credentials import cluster_key, environment_root_secret
 from sos.cli.options import CommandFailed, fail
 from sos.config import root_keys_file
 from sos.config.loader import Address
 
-_ANSWER_S_MAX: Final = 30.0  # a commit between two read barriers
+_RESPONSE_S_MAX: Final = 30.0  # the node needs two read barriers and a commit
 _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
 )
 
 
-def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> dict[str, Any]:
+def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> JsonObject:
     """Rotate the root key and return the new pair. Raises: CommandFailed, AdminUnreachable."""
     failures = []
     for name, source in _credentials(data, key_file).items():
         try:
-            answer = ask_signed(
-                admin, "POST", ROTATE_ROOT_PATH, b"{}", source, timeout_s=_ANSWER_S_MAX
+            response = ask_signed(
+                admin, "POST", ROTATE_ROOT_PATH, b"{}", source, timeout_s=_RESPONSE_S_MAX
             )
         except AnswerLost as error:
             fail(f"{error}: {_IF_DONE}")
         except OSError as error:
             failures.append(f"{name} cannot be used ({error.filename or data}: {error.strerror})")
             continue
-        if answer.status == 200:
-            return dict(answer.body)
-        if answer.status == 404:
+        if response.status == 200:
+            return dict(response.body)
+        if response.status == 404:
             fail(f"the node at {admin} is too old for rotate-root: upgrade every member first")
-        if answer.status != 403:
-            advice = f"; {_IF_DONE}" if answer.status == 500 else ""
-            fail(f"the node at {admin} answered {answer.status}: {answer.words}{advice}")
+        if response.status != 403:
+            advice = f"; {_IF_DONE}" if response.status == 500 else ""
+            fail(f"the node at {admin} answered {response.status}: {response.message}{advice}")
         failures.append(f"{name} was refused")
     raise CommandFailed(
         f"the root key was not changed: {'; '.join(failures)}. The node at {admin} must run this "
@@ -51,7 +52,10 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> d
 
 
 def _credentials(data: str | None, key_file: str | None) -> dict[str, SecretSource]:
-    """By name. The root secret is last: if it has leaked, it cannot keep the answer secret."""
+    """Return the available credentials by description, in the order in which to try them.
+
+    The root secret is last: if it has leaked, an eavesdropper can unseal the response.
+    """
     found: dict[str, SecretSource] = {}
     if data is not None:
         found["the data directory"] = partial(placed_secret, data)

@@ -1,11 +1,11 @@
-"""Accounts and access keys through the log: what `sos account` and `sos key` ask the admin listener for."""
+"""Manages accounts and access keys through the Raft log, for `sos account` and `sos key`."""
 
 from __future__ import annotations
 
 import hmac
 import re
 
-from sos.admin.server import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyRow
+from sos.admin.backend import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyPair, KeyRow
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotYet, Unavailable
 from sos.catalog.schema.commands import (
@@ -28,12 +28,17 @@ from sos.node.replica import Member
 from sos.node.root_key_sync import RootKey
 
 _SECRET_BYTES = 30
-_PAGE_ROWS = 100  # Raft shares this loop: all of 6,000 keys at once cost an election
-_NUMBER = re.compile("[0-9]{12}")
+# Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
+# enough to cause an election.
+_PAGE_ROWS = 100
+_ACCOUNT_NUMBER = re.compile("[0-9]{12}")
 
 
 class AccessKeys:
-    """Lists, creates and revokes access keys. Every answer follows a barrier or a commit."""
+    """Implements ``KeyStore``, which documents the methods.
+
+    Every result follows a read barrier or a commit, except that of ``root_key``.
+    """
 
     def __init__(self, member: Member, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
         self._member = member
@@ -42,68 +47,60 @@ class AccessKeys:
         self._root_key = root
 
     def root_key(self) -> AccessKeyRecord:
-        """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
         return self._root_key.current()
 
     async def catch_up(self) -> bool:
-        """Wait until the catalog has every acknowledged change. False: no majority answered."""
         return await self._member.passes_barrier()
 
     async def list_accounts(self, after: str) -> list[AccountRow]:
-        """A page, by number; the first one begins with the root account. Raises: Unavailable."""
+        """Return a page in order of account number. The root account precedes the first page."""
         with await self._current_view() as view:
             accounts = view.accounts(after=after, limit=_PAGE_ROWS)
         rows = [_account_row(account.name, account.account) for account in accounts]
-        return rows if after else [self._root(), *rows]
+        return rows if after else [self._root_account(), *rows]
 
     async def create_account(self, name: str) -> AccountRow:
-        """The account of this name, made if it is not there. Raises: ValueError, Unavailable, OutcomeUnknown."""
         if name == ROOT_ACCOUNT:
-            return self._root()
+            return self._root_account()
         account = self._id_of(name)
         row = _account_row(name, account)
-        if await self._numbered(row.number) is None:
+        if await self._by_number(row.number) is None:
             await self._member.propose(
                 CreateAccount(account=account, name=name, created_ms=self._clock.wall_ms())
             )
-        if await self._numbered(row.number) != row:
+        if await self._by_number(row.number) != row:
             raise ValueError(f"an account cannot have this name, its number is taken: {name}")
         return row
 
-    def _root(self) -> AccountRow:
+    def _root_account(self) -> AccountRow:
         return _account_row(ROOT_ACCOUNT, AccountId(self._member.record.owner_id))
 
     def _id_of(self, name: str) -> AccountId:
-        """Made from the name: no two accounts have the same, whoever makes them at the same time."""
+        """Derive the id from the name, so that concurrent requests create the same account."""
         secret = self._member.record.token_secret
         return AccountId(hmac.digest(secret, b"account " + name.encode(), "sha256").hex())
 
-    async def _numbered(self, number: str) -> AccountRow | None:
-        """Raises: Unavailable."""
-        if number == self._root().number:
-            return self._root()
+    async def _by_number(self, number: str) -> AccountRow | None:
+        if number == self._root_account().number:
+            return self._root_account()
         with await self._current_view() as view:
             found = view.account(number)
         return None if found is None else _account_row(found.name, found.account)
 
     async def list_keys(self, after: str) -> list[KeyRow]:
-        """A page, by id. Raises: Unavailable."""
         with await self._current_view() as view:
             return [_key_row(view, key) for key in view.access_keys(after=after, limit=_PAGE_ROWS)]
 
     async def _current_view(self) -> View:
-        """Raises: Unavailable."""
+        """Open a catalog view after a read barrier. Raises: Unavailable."""
         if not await self._member.is_ready():
             raise Unavailable("no majority confirmed a leader")
         return self._member.store.view()
 
-    async def create(self, limits: KeyLimits) -> tuple[str, str]:
-        """A new access key and its secret. Raises: ValueError (no such account), Unavailable, OutcomeUnknown."""
+    async def create(self, limits: KeyLimits) -> KeyPair:
         return await self._create(limits, await self._find_account(limits.account))
 
-    async def _create(
-        self, limits: KeyLimits | AccessKeyRecord, account: AccountId
-    ) -> tuple[str, str]:
+    async def _create(self, limits: KeyLimits | AccessKeyRecord, account: AccountId) -> KeyPair:
         access = AccessKeyId("SOS" + self._ids.random_bytes(8).hex().upper())
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         result = await self._propose(
@@ -120,38 +117,34 @@ class AccessKeys:
                 account=account,
             ),
         )
-        assert not isinstance(result, Rejection), "the id is random, and accounts are for ever"
-        return access, secret
+        assert not isinstance(result, Rejection), "the id is random, and accounts are never deleted"
+        return KeyPair(access, secret)
 
     async def _find_account(self, name: str) -> AccountId:
-        """By number, canonical id or name, in this order: a name may look like either. Raises: ValueError, Unavailable."""
+        """Look up an account by number, then by canonical id, then by name.
+
+        The order matters because a name may look like a number or a canonical id. The root account
+        has the empty id. Raises: ValueError, Unavailable.
+        """
         if name == ROOT_ACCOUNT:
             return AccountId("")
-        numbers = [name] if _NUMBER.fullmatch(name) else []
+        numbers = [name] if _ACCOUNT_NUMBER.fullmatch(name) else []
         if CANONICAL_ID.fullmatch(name):
             numbers.append(account_number(AccountId(name)))
         for number in (*numbers, account_number(self._id_of(name))):
-            row = await self._numbered(number)
+            row = await self._by_number(number)
             if row is not None and name in (row.name, row.number, row.canonical_id):
-                return AccountId("" if row == self._root() else row.canonical_id)
+                return AccountId("" if row == self._root_account() else row.canonical_id)
         raise ValueError(f"there is no account {name}: sos account create makes one")
 
-    async def rotate(self, access_key: str) -> tuple[str, str] | None:
-        """A new key with the limits of an old one, which stays; None: there is none, or it is a root key.
-
-        Raises: Unavailable, OutcomeUnknown.
-        """
+    async def rotate(self, access_key: str) -> KeyPair | None:
         with await self._current_view() as view:
             old = view.access_key(AccessKeyId(access_key))
         if old is None or old.root or not old.enabled:
             return None
         return await self._create(old, old.account)
 
-    async def rotate_root(self, replaces: str) -> tuple[str, str] | None:
-        """Replace the root key ``replaces`` by a new pair. None: another rotation came first.
-
-        Raises: Unavailable, OutcomeUnknown.
-        """
+    async def rotate_root(self, replaces: str) -> KeyPair | None:
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         access = rotated_access_key(self._member.record, secret)
         result = await self._propose(
@@ -169,10 +162,10 @@ class AccessKeys:
         # read root-keys here.
         await self.catch_up()
         self._root_key.refresh()
-        return access, secret
+        return KeyPair(access, secret)
 
     async def _propose(self, what: str, command: CreateAccessKey | RotateRootKey) -> Result:
-        """Raises: Unavailable, which names ``what`` if a member is too old; OutcomeUnknown."""
+        """Commit ``command``. If a member is too old for it, the error names ``what``."""
         try:
             return await self._member.propose(command)
         except NotYet as error:
@@ -182,7 +175,6 @@ class AccessKeys:
             ) from error
 
     async def revoke(self, access_key: str) -> bool:
-        """False when there is no such key. Raises: Unavailable, OutcomeUnknown."""
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
         return not isinstance(result, Rejection)
 

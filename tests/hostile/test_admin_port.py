@@ -1,31 +1,35 @@
-"""Strangers and impatient clients at the admin port: short answers, no traceback, nothing that ends the core."""
+"""Invalid input, floods and slow clients on the admin port neither stop nor stall the core."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import os
 import socket
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from typing import Any
 
 import pytest
+import uvloop
 
-from sos.admin.http import HttpServer, Request, Response
+from sos.admin.http_server import HttpServer
+from sos.admin.messages import Request, Response
 from sos.cluster.health.metrics import CoreMetrics
 from sos.link.server import Connection
 from tests.support.cluster.nodes import free_ports
 
 
 @asynccontextmanager
-async def _served() -> AsyncIterator[
-    tuple[int, list[dict[str, Any]], asyncio.Event, asyncio.Event]
-]:
-    """A server whose handler sets one event and answers once the other is set; what the loop was told meanwhile."""
-    told: list[dict[str, Any]] = []
+async def _served(**limits):
+    """Run a server whose handler sets ``asked``, waits for ``release`` and echoes the path.
+
+    Yields the port, the errors that reached the loop's exception handler, and both events.
+    """
+    loop_errors: list[dict[str, Any]] = []
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(lambda _, context: told.append(context))
+    loop.set_exception_handler(lambda _, context: loop_errors.append(context))
     asked, release = asyncio.Event(), asyncio.Event()
 
     async def handler(request: Request) -> Response:
@@ -35,27 +39,29 @@ async def _served() -> AsyncIterator[
 
     (port,) = free_ports(1)
     listener = socket.create_server(("127.0.0.1", port))
-    server = HttpServer(handler, listener=listener, at_once=("/healthz",), shared=("/scrub",))
+    server = HttpServer(
+        handler, listener=listener, immediate=("/healthz",), coalesced=("/scrub",), **limits
+    )
     await server.start()
     try:
-        yield port, told, asked, release
+        yield port, loop_errors, asked, release
     finally:
         await server.close()
-        await asyncio.sleep(0)  # asyncio's own callback of an ended connection runs now
+        await asyncio.sleep(0)  # lets asyncio run the callbacks of the closed connections
 
 
-def test_connections_that_are_open_at_the_end_are_no_bug() -> None:
-    """SIGTERM: an idle client and an unanswered one must not turn the end into exit code 70."""
+def test_shutdown_with_open_connections_is_clean() -> None:
+    """An idle and an unanswered connection must not turn a SIGTERM into exit code 70."""
 
     async def scenario() -> list[dict[str, Any]]:
-        async with _served() as (port, told, asked, _):
+        async with _served() as (port, loop_errors, asked, _):
             _, idle = await asyncio.open_connection("127.0.0.1", port)
             _, waiting = await asyncio.open_connection("127.0.0.1", port)
-            waiting.write(b"GET /status HTTP/1.1\r\n\r\n")
+            waiting.write(b"GET /status HTTP/1.1\r\nHost: n1\r\n\r\n")
             await asked.wait()
         idle.close()
         waiting.close()
-        return told
+        return loop_errors
 
     assert asyncio.run(scenario()) == []
 
@@ -63,41 +69,47 @@ def test_connections_that_are_open_at_the_end_are_no_bug() -> None:
 @pytest.mark.parametrize(
     ("head", "status"),
     [
-        (b"GET / HTTP/1.1\r\nContent-Length: " + b"9" * 5000, b"400"),
-        (b"GET / HTTP/1.1\r\nContent-Length: 65537", b"413"),
-        (b"GET / HTTP/1.1\r\nContent-Length: -1", b"400"),
-        (b"GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2", b"400"),
-        (b"GET / HTTP/1.1\r\nTransfer-Encoding: chunked", b"411"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nContent-Length: " + b"9" * 5000, b"400"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nContent-Length: 65537", b"413"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nContent-Length: -1", b"400"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nContent-Length: 1\r\nContent-Length: 2", b"400"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nTransfer-Encoding: chunked", b"411"),
         (b"GET / HTTP/0.9", b"400"),
-        (b"GET ftp://x/ HTTP/1.1", b"400"),
-        (b"GET / HTTP/1.1\r\nA: " + b"x" * 20_000, b"431"),
-        (b"GET / HTTP/1.1" + b"".join(b"\r\na%d:" % number for number in range(200)), b"431"),
-        (b"GET / HTTP/1.1\r\n folded: x", b"400"),
+        (b"GET ftp://x/ HTTP/1.0", b"400"),
+        (b"GET / HTTP/1.0\r\nX-SOS-Nonce: 1\r\nx-sos-nonce: 2", b"400"),
+        (b"GET / HTTP/1.0\r\nx-sos-signature: \xff", b"400"),
+        (b"GET / HTTP/1.0" + (b"\r\nA: " + b"x" * 9000) * 2, b"431"),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\nA: " + b"x" * 20_000, b"431"),
+        (
+            b"GET / HTTP/1.1\r\nHost: n1" + b"".join(b"\r\na%d:" % number for number in range(200)),
+            b"431",
+        ),
+        (b"GET / HTTP/1.1\r\nHost: n1\r\n folded: x", b"400"),
         (b"\xff\xfe / HTTP/1.1", b"400"),
     ],
 )
 def test_what_is_no_request_gets_a_short_refusal(
     head: bytes, status: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Faults 88: refused and closed, no traceback in the log."""
+    """The server refuses the request, closes the connection and logs nothing."""
 
     async def scenario() -> tuple[bytes, list[dict[str, Any]]]:
-        async with _served() as (port, told, _, release):
+        async with _served() as (port, loop_errors, _, release):
             release.set()
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(head + b"\r\n\r\n")
             answer = await asyncio.wait_for(reader.read(), 10)
             writer.close()
-        return answer, told
+        return answer, loop_errors
 
-    answer, told = asyncio.run(scenario())
+    answer, loop_errors = asyncio.run(scenario())
     assert answer.split(b" ")[1] == status
-    assert told == []
+    assert loop_errors == []
     assert capfd.readouterr().err == ""
 
 
-def test_silent_clients_lock_nobody_out() -> None:
-    """Faults 85: probes would call a sound node dead."""
+def test_idle_connections_do_not_lock_out_a_probe() -> None:
+    """Otherwise probes would report a healthy node as dead."""
 
     async def scenario() -> bytes:
         async with _served() as (port, _, _, release):
@@ -115,28 +127,28 @@ def test_silent_clients_lock_nobody_out() -> None:
 
 
 def test_pipelined_requests_leave_the_loop_to_others() -> None:
-    """P18: it is that of Raft, and a leader that stands still for half a second is deposed."""
+    """P18: Raft shares the loop, and a leader that stalls for half a second is deposed."""
 
     async def scenario() -> int:
         async with _served() as (port, _, asked, release):
             release.set()
             with socket.create_connection(("127.0.0.1", port)) as client:
-                client.sendall(b"GET /x HTTP/1.1\r\n\r\n" * 500)
+                client.sendall(b"GET /x HTTP/1.1\r\nHost: n1\r\n\r\n" * 500)
                 await asked.wait()
                 return client.recv(1 << 20).count(b"200 OK")
 
     assert asyncio.run(scenario()) < 10
 
 
-def test_greedy_clients_lock_nobody_out() -> None:
-    """Faults 85: each has its next request waiting, so none is ever silent."""
+def test_busy_connections_do_not_lock_out_a_probe() -> None:
+    """Each connection always has a request pending, so none of them is ever idle."""
 
     async def scenario() -> bytes:
         async with _served() as (port, _, _, release):
             release.set()
             greedy = [await asyncio.open_connection("127.0.0.1", port) for _ in range(64)]
             for _, one in greedy:
-                one.write(b"GET /x HTTP/1.1\r\n\r\n" * 2000)
+                one.write(b"GET /x HTTP/1.1\r\nHost: n1\r\n\r\n" * 2000)
             await greedy[-1][0].readline()
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"GET /probe HTTP/1.0\r\n\r\n")
@@ -148,12 +160,11 @@ def test_greedy_clients_lock_nobody_out() -> None:
     assert asyncio.run(scenario()).endswith(b"/probe")
 
 
-def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Faults 85: a few hundred requests a second of others would have a sound node killed."""
-    monkeypatch.setattr("sos.admin.http._APART_S", 3600.0)
+def test_liveness_probe_is_exempt_from_the_rate_limit() -> None:
+    """Otherwise a few hundred requests per second could get a healthy node killed."""
 
     async def scenario() -> None:
-        async with _served() as (port, _, _, release):
+        async with _served(request_interval_s=3600.0) as (port, _, _, release):
             release.set()
             for path in (b"/status", b"/healthz"):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -167,7 +178,7 @@ def test_a_liveness_probe_waits_for_no_turn(monkeypatch: pytest.MonkeyPatch) -> 
 async def _ask(
     port: int, path: bytes, *, source: str = "127.0.0.1", method: bytes = b"GET"
 ) -> asyncio.Task[bytes]:
-    """Send a request on a connection of its own; the answer, empty if there is none."""
+    """Send a request on a new connection. The task returns the response, or b"" for none."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=(source, 0))
     writer.write(b"%s %s HTTP/1.0\r\n\r\n" % (method, path))
 
@@ -179,8 +190,8 @@ async def _ask(
     return asyncio.create_task(answer())
 
 
-def test_a_flood_from_one_host_pushes_out_no_other() -> None:
-    """Faults 85: the oldest gave way just before its turn; and nobody did while all waited for a leader."""
+def test_flood_from_one_host_evicts_no_other_host() -> None:
+    """Eviction picks the host with the most connections, even while all handlers are waiting."""
 
     async def scenario() -> None:
         async with _served() as (port, _, asked, release):
@@ -199,8 +210,8 @@ def test_a_flood_from_one_host_pushes_out_no_other() -> None:
     asyncio.run(scenario())
 
 
-def test_who_gives_way_is_no_change_and_takes_no_shared_answer_along() -> None:
-    """Faults 85: a change must be answered, and by itself."""
+def test_eviction_spares_mutations_and_shared_responses() -> None:
+    """A mutating request is never evicted, and eviction does not cancel a shared response."""
 
     async def scenario() -> None:
         async with _served() as (port, _, asked, release):
@@ -216,8 +227,8 @@ def test_who_gives_way_is_no_change_and_takes_no_shared_answer_along() -> None:
     asyncio.run(scenario())
 
 
-def test_who_ask_the_same_together_share_one_fresh_answer() -> None:
-    """Faults 85: a flood from a probe's own host took all turns. An answer that was begun earlier may be stale."""
+def test_concurrent_reads_share_one_fresh_response() -> None:
+    """Sharing keeps a flood from starving a probe. A response begun earlier could be stale."""
 
     async def scenario() -> None:
         release, made = asyncio.Event(), asyncio.Queue[None]()
@@ -234,7 +245,7 @@ def test_who_ask_the_same_together_share_one_fresh_answer() -> None:
             for _ in range(30):
                 client = stack.enter_context(socket.create_connection(address))
                 client.sendall(b"GET /status HTTP/1.0\r\n\r\n")
-            server = HttpServer(handler, listener=listener, shared=("/status",))
+            server = HttpServer(handler, listener=listener, coalesced=("/status",))
             await server.start()
             await made.get()
             late = await _ask(address[1], b"/status")
@@ -248,15 +259,15 @@ def test_who_ask_the_same_together_share_one_fresh_answer() -> None:
 
 
 class _NoGateways:
-    rounds = 0  # how often all were asked for their numbers
+    rounds = 0  # how often the gateways were asked for their metrics
 
     def __iter__(self) -> Iterator[Connection]:
         self.rounds += 1
         return iter(())
 
 
-def test_who_ask_for_metrics_together_share_one_fresh_page() -> None:
-    """P18: 60 strangers had a page made for each, in the loop of Raft, and the leader was deposed."""
+def test_concurrent_scrapes_share_one_fresh_page() -> None:
+    """P18: rendering one page per client in Raft's loop would get the leader deposed."""
 
     async def scenario() -> None:
         metrics, gateways = CoreMetrics(), _NoGateways()
@@ -268,21 +279,70 @@ def test_who_ask_for_metrics_together_share_one_fresh_page() -> None:
     asyncio.run(scenario())
 
 
-def test_a_client_that_reads_nothing_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P18: a transport that is only closed keeps its descriptor until all is sent."""
-    monkeypatch.setattr("sos.admin.http._REQUEST_S_MAX", 0.05)
+def test_client_that_does_not_read_is_dropped() -> None:
+    """P18: a transport that is merely closed keeps its descriptor until everything is sent."""
 
     async def scenario() -> None:
-        async with _served() as (port, _, asked, release):
-            release.set()
-            with socket.create_connection(("127.0.0.1", port)) as client:
-                client.setblocking(False)
-                descriptors = len(os.listdir("/proc/self/fd"))
-                requests = (b"GET /" + b"x" * 15_000 + b" HTTP/1.1\r\n\r\n") * 2000
-                sending = asyncio.get_running_loop().sock_sendall(client, requests)
-                with pytest.raises(ConnectionError):
-                    await asyncio.wait_for(sending, 10)
-                assert asked.is_set()
-                assert len(os.listdir("/proc/self/fd")) == descriptors
+        asked = asyncio.Event()
+
+        async def handler(request: Request) -> Response:
+            asked.set()
+            return Response(status=200, body=bytes(16 << 20))
+
+        listener = socket.create_server(("127.0.0.1", 0))
+        server = HttpServer(handler, listener=listener, transfer_s_max=0.05)
+        await server.start()
+        with socket.create_connection(listener.getsockname()) as client:
+            descriptors = len(os.listdir("/proc/self/fd"))
+            client.sendall(b"GET / HTTP/1.1\r\nHost: n1\r\n\r\n")
+            async with asyncio.timeout(10):
+                await asked.wait()
+                while len(os.listdir("/proc/self/fd")) > descriptors:  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+        await server.close()
 
     asyncio.run(scenario())
+
+
+def _exchange(data: bytes, *, half_close: bool = False, **limits) -> bytes:
+    """Send ``data``, and return what the server sends until it closes the connection."""
+
+    async def scenario() -> bytes:
+        received = b""
+        async with _served(**limits) as (port, loop_errors, _, release):
+            release.set()
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer), suppress(ConnectionError):
+                writer.write(data)
+                if half_close:
+                    writer.write_eof()
+                while chunk := await asyncio.wait_for(reader.read(1 << 16), 10):
+                    received += chunk
+        gc.collect()  # a failed task reports its error when it is collected
+        assert loop_errors == []
+        return received
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:  # as in the core
+        return runner.run(scenario())
+
+
+def test_client_that_sends_its_body_too_slowly_is_dropped() -> None:
+    assert _exchange(b"POST / HTTP/1.0\r\nContent-Length: 2\r\n\r\nx", transfer_s_max=0.05) == b""
+
+
+def test_client_that_half_closes_gets_its_response() -> None:
+    """`nc -N` shuts down its sending side after the request."""
+    assert _exchange(b"GET /x HTTP/1.1\r\nHost: n1\r\n\r\n", half_close=True).endswith(b"/x")
+
+
+def test_connection_that_sends_too_much_is_closed() -> None:
+    """P18: the requests that aiohttp buffers for one connection take bounded memory."""
+    request = b"GET /x HTTP/1.1\r\nHost: n1\r\nA: " + b"x" * 15_000 + b"\r\n\r\n"
+    assert _exchange(request * 100).count(b"200 OK") < 20
+
+
+@pytest.mark.parametrize("target", [b"http://x:99999/", b"http://[/", b"http://x:y/", b"*"])
+def test_invalid_url_does_not_reach_the_loop(target: bytes, capfd) -> None:
+    """Any error in the loop's exception handler stops the core."""
+    _exchange(b"GET %s HTTP/1.0\r\n\r\n" % target)
+    assert capfd.readouterr().err == ""

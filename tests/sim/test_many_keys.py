@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from sos.admin.server import KeyLimits
+from sos.admin.backend import KeyLimits
 from sos.cluster.access_keys import AccessKeys
 from tests.support.crash.calls import Run
 

@@ -27,6 +27,8 @@ from typing import Final
 from sos.cli.main import main
 
 _LOADED: Final = (
+    "sos.admin.http_client",
+    "sos.admin.http_server",
     "sos.cli.commands",
     "sos.node.supervisor",
     "sos.node.core_main",

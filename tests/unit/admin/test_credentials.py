@@ -7,9 +7,10 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
+from sos.admin.backend import KeyPair
 from sos.admin.client import ask, ask_signed
 from sos.admin.directory_proof import placed_secret
-from sos.admin.http import Response
+from sos.admin.messages import Response
 from sos.admin.proof import CHALLENGE_PATH
 from sos.base.telemetry import log
 from sos.cli.commands import sos
@@ -41,7 +42,7 @@ class Follower(Core):
 
     async def rotate_root(self, replaces):
         self.rotations += 1
-        return "NEWROOT", _NEW
+        return KeyPair("NEWROOT", _NEW)
 
     async def revoke(self, access_key):
         return access_key in ("ROOT", "SOSOLD")

@@ -1,4 +1,4 @@
-"""The admin listener and its client: what a proof is good for, and what comes of asking the wrong server."""
+"""The admin server and its client: signatures, commands, and responses of the wrong server."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import errno
 import json
 import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -14,10 +16,12 @@ from typing import Any, Final, TypeVar, cast
 import pytest
 from click.testing import CliRunner, Result
 
+from sos.admin.backend import AdminBackend, KeyLimits, KeyPair, KeyRow
 from sos.admin.client import AdminRefused, AdminUnreachable, ask, ask_document
-from sos.admin.http import Handler, HttpServer, Request, Response
+from sos.admin.http_server import HttpServer
+from sos.admin.messages import Request, RequestHandler, Response
 from sos.admin.proof import CHALLENGE_PATH
-from sos.admin.server import AdminHandler, AdminServer, KeyLimits, KeyRow
+from sos.admin.server import AdminServer
 from sos.base.clock import ManualClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.catalog.schema.model import AccessKeyRecord
@@ -31,7 +35,7 @@ _HOSTILE: Final = "x\x1bc[/tmp]\nall is fine"
 
 
 class Core:
-    """As much of one as these routes ask."""
+    """A fake backend and key store, with only the methods that these tests reach."""
 
     def __init__(self, secret: str | None) -> None:
         self._secret = secret
@@ -49,15 +53,15 @@ class Core:
     def access_keys(self) -> Core | None:
         return None if self._secret is None else self
 
-    async def create(self, limits: KeyLimits) -> tuple[str, str]:
+    async def create(self, limits: KeyLimits) -> KeyPair:
         self.made.append(limits)
-        return "SOSNEW", _NEW
+        return KeyPair("SOSNEW", _NEW)
 
-    async def rotate(self, access_key: str) -> tuple[str, str]:
-        return "SOSNEW", _NEW
+    async def rotate(self, access_key: str) -> KeyPair:
+        return KeyPair("SOSNEW", _NEW)
 
     async def revoke(self, access_key: str) -> bool:
-        raise ConnectionError  # as if it died
+        raise ConnectionError  # simulates the death of the process
 
     async def list_keys(self, after: str) -> list[KeyRow]:
         later = [name for name in ("SOSNEW", "SOSOLD") if name > after]
@@ -74,7 +78,7 @@ class Core:
 
     def stop_now(self, error: FatalStop) -> None:
         self.stops.append(error)
-        raise ConnectionError  # as if it died
+        raise ConnectionError  # simulates the death of the process
 
     def taken_out(self) -> list[str]:
         return []
@@ -84,7 +88,7 @@ class Core:
 
 
 class Node:
-    """An admin listener without its socket, and all that passed it."""
+    """An admin server without a socket. It records every request and response."""
 
     def __init__(
         self,
@@ -95,10 +99,10 @@ class Node:
         directory="/nonexistent",
     ) -> None:
         self.core, self.clock = core or Core(secret), ManualClock()
-        self.passed: list[tuple[Request, Response]] = []
+        self.exchanges: list[tuple[Request, Response]] = []
         with socket.socket() as unused:
             self._server = AdminServer(
-                cast(AdminHandler, self.core),
+                cast(AdminBackend, self.core),
                 listener=unused,
                 clock=self.clock,
                 ids=SystemIds(),
@@ -107,15 +111,15 @@ class Node:
             )
 
     async def serve(self, request: Request) -> Response:
-        self.passed.append((request, await self._server._serve(request)))
-        return self.passed[-1][1]
+        self.exchanges.append((request, await self._server.handle(request)))
+        return self.exchanges[-1][1]
 
     def answer(self, request: Request) -> Response:
         return asyncio.run(self.serve(request))
 
 
-def _at(handler: Handler, client: Callable[[Address], T]) -> T:
-    """What ``client`` makes of a port behind which ``handler`` answers."""
+def _at(handler: RequestHandler, client: Callable[[Address], T]) -> T:
+    """Run ``client`` against a port that ``handler`` serves, and return its result."""
 
     async def scenario() -> T:
         listener = socket.create_server(("127.0.0.1", 0))
@@ -134,7 +138,7 @@ def _create(address: Address) -> dict[str, Any]:
     return ask_document(address, "POST", "/keys", body={"name": "ci"}, root_secret_key=_ROOT)
 
 
-def _always(status: int, body: bytes) -> Handler:
+def _always(status: int, body: bytes) -> RequestHandler:
     async def handler(_: Request) -> Response:
         return Response(status=status, body=body)
 
@@ -142,7 +146,7 @@ def _always(status: int, body: bytes) -> Handler:
 
 
 def _held_back(node: Node) -> Request:
-    """A proved request that somebody in between kept for later."""
+    """Return a signed request that a proxy intercepted and did not forward."""
     held: list[Request] = []
 
     async def between(request: Request) -> Response:
@@ -157,29 +161,29 @@ def _held_back(node: Node) -> Request:
 
 
 @pytest.mark.parametrize("path", ["/member", "/scrub", "/keys"])
-def test_a_node_that_does_not_know_the_root_key_yet_is_asked_again(path: str) -> None:
-    """Issue 5.2: a change goes on although the node that was asked lost its disk; 403 would end the command."""
+def test_starting_node_answers_503_instead_of_403(path: str) -> None:
+    """A change must continue after the contacted node lost its disk, and a 403 would end it."""
     answer = _at(Node(None).serve, lambda at: ask(at, "POST", path, root_secret_key=_ROOT))
 
     assert answer.status == 503
-    assert "does not belong to a cluster yet" in answer.words
+    assert "does not belong to a cluster yet" in answer.message
     assert answer.field("needs_person")
 
 
-def test_who_records_a_request_gets_no_key() -> None:
-    """Neither from its answer, nor by sending it again, to that node or another."""
+def test_eavesdropper_gets_no_key() -> None:
+    """The response is sealed, and a replay fails on the same node and on another."""
     node, other = Node(), Node()
 
     assert _at(node.serve, _create)["secret_key"] == _NEW
 
-    request, answer = node.passed[-1]
+    request, answer = node.exchanges[-1]
     assert _NEW.encode() not in answer.body
     assert node.answer(request).status == other.answer(request).status == 403
     assert (len(node.core.made), other.core.made) == (1, [])
 
 
 @pytest.mark.parametrize(("held_s", "status"), [(29, 200), (31, 403)])
-def test_a_request_cannot_be_kept_for_later(held_s: int, status: int) -> None:
+def test_challenge_expires(held_s: int, status: int) -> None:
     node = Node()
     request = _held_back(node)
     node.clock.advance(held_s)
@@ -188,7 +192,7 @@ def test_a_request_cannot_be_kept_for_later(held_s: int, status: int) -> None:
 
 
 @pytest.mark.parametrize("change", [{"body": b"{}"}, {"path": "/accounts"}, {"method": "GET"}])
-def test_a_changed_request_proves_nothing_and_uses_up_nothing(change: dict[str, Any]) -> None:
+def test_modified_request_is_refused_and_keeps_the_challenge_open(change: dict[str, Any]) -> None:
     node = Node()
     request = _held_back(node)
 
@@ -196,20 +200,20 @@ def test_a_changed_request_proves_nothing_and_uses_up_nothing(change: dict[str, 
     assert node.answer(request).status == 200
 
 
-def test_a_recorded_answer_passes_for_no_other() -> None:
-    """Else an impostor says "revoked" of a key that is not."""
+def test_replayed_response_is_rejected() -> None:
+    """Otherwise an impostor could report a valid key as revoked."""
     node = Node()
     _at(node.serve, _create)
-    answers = (answer for _, answer in node.passed)
+    answers = (answer for _, answer in node.exchanges)
 
     async def impostor(_: Request) -> Response:
         return next(answers)
 
-    with pytest.raises(AdminRefused, match="is no node of this cluster"):
+    with pytest.raises(AdminRefused, match="is not a node of this cluster"):
         _at(impostor, _create)
 
 
-def test_releases_that_prove_in_different_ways_say_so() -> None:
+def test_incompatible_signature_versions_are_reported() -> None:
     with pytest.raises(AdminRefused, match="runs an older release"):
         _at(_always(404, b'{"error": "no such route"}'), _create)
 
@@ -219,8 +223,8 @@ def test_releases_that_prove_in_different_ways_say_so() -> None:
     assert "older release than the node" in json.loads(answer.body)["error"]
 
 
-def test_what_is_no_text_is_refused() -> None:
-    """A shell hands over any bytes."""
+def test_invalid_unicode_is_refused() -> None:
+    """A shell can pass arbitrary bytes as an argument."""
     body = {"prefixes": ["\udcff"]}
     node = Node()
 
@@ -229,7 +233,7 @@ def test_what_is_no_text_is_refused() -> None:
     assert (answer.status, node.core.made) == (400, [])
 
 
-def _command(handler: Handler, words: str, secret: str | None = _ROOT) -> Result:
+def _command(handler: RequestHandler, words: str, secret: str | None = _ROOT) -> Result:
     environment = {"SOS_ROOT_SECRET_KEY": secret}
     return _at(
         handler,
@@ -237,23 +241,23 @@ def _command(handler: Handler, words: str, secret: str | None = _ROOT) -> Result
     )
 
 
-def test_a_rotation_shows_the_new_secret_before_the_old_key_goes() -> None:
-    """A node that died in between left a revoked key, and a new one whose secret nobody had seen."""
+def test_rotation_prints_the_new_secret_before_it_revokes() -> None:
+    """If the node dies between the two steps, the operator must still have a working key."""
     result = _command(Node().serve, "key rotate --revoke SOSOLD")
 
     assert (_NEW in result.stdout, result.exit_code) == (True, 1)
     assert "run `sos key revoke SOSOLD`" in result.stderr
-    assert "it may have done what was asked" in result.stderr
+    assert "the request may have been applied" in result.stderr
 
 
-def test_a_list_has_all_its_pages() -> None:
+def test_key_list_fetches_every_page() -> None:
     result = _command(Node().serve, "key list --json")
 
     assert [row["access_key"] for row in json.loads(result.stdout)] == ["SOSNEW", "SOSOLD"]
 
 
-def test_a_key_is_one_line_however_narrow_the_window(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fitting cells into it took a millisecond a key, and cut what did not fit."""
+def test_key_list_ignores_the_terminal_width(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fitting cells to the terminal would be slow and would truncate ids."""
     monkeypatch.setenv("COLUMNS", "30")
 
     head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
@@ -263,27 +267,27 @@ def test_a_key_is_one_line_however_narrow_the_window(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])
-def test_what_clients_wrote_does_not_steer_the_terminal(words: str) -> None:
+def test_control_characters_in_names_are_escaped(words: str) -> None:
     result = _command(Node().serve, words)
 
     assert result.exit_code == 0, result.exception
     assert r"x\x1bc[/tmp]\nall" in result.stdout
 
 
-def test_no_object_is_named_without_the_root_secret_key() -> None:
-    """Whoever reached the port for its metrics read the names of damaged objects."""
+def test_object_names_require_the_root_secret_key() -> None:
+    """A client that may scrape metrics must not learn the names of objects."""
     node = Node()
 
     result = _command(node.serve, "scrub --json", secret=None)
 
     assert json.loads(result.stdout)["nodes"][0]["damaged_blobs"] == 1
     assert "to see which objects are damaged, give --data" in result.stderr
-    assert not any(b"all is fine" in answer.body for _, answer in node.passed)
+    assert not any(b"all is fine" in answer.body for _, answer in node.exchanges)
     assert node.answer(Request(method="GET", path="/damaged", headers={}, body=b"")).status == 403
 
 
 class Restarting(Core):
-    """Forgets the first ``restarts`` scrubs that it is asked for."""
+    """A backend that loses its first ``restarts`` scrub requests."""
 
     def __init__(self, restarts: int) -> None:
         super().__init__(_ROOT)
@@ -300,12 +304,13 @@ class Restarting(Core):
 
 
 @pytest.mark.parametrize(("restarts", "code"), [(1, 0), (2, 1)])
-def test_a_member_that_forgot_a_scrub_is_asked_once_more(
+def test_lost_scrub_request_is_resent_once(
     monkeypatch: pytest.MonkeyPatch, restarts: int, code: int
 ) -> None:
-    """Not for ever: the scrub may be what ends it."""
-    for name in ("_ASK_S", "_BEGIN_S", "_SILENT_S_MAX"):
-        monkeypatch.setattr(f"sos.cli.scrub.{name}", 0.0)
+    """The request is resent only once, because the scrub may be what crashes the member."""
+    monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
+    monkeypatch.setattr("sos.cli.scrub._BEGIN_S", 0.0)
+    monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
     core = Restarting(restarts)
 
     result = _command(Node(core=core).serve, "scrub --now")
@@ -314,7 +319,7 @@ def test_a_member_that_forgot_a_scrub_is_asked_once_more(
     assert "n1 does not know of this scrub" in result.stdout
 
 
-def test_a_wrong_secret_costs_only_the_names_of_a_scrub() -> None:
+def test_scrub_with_a_wrong_secret_omits_only_object_names() -> None:
     result = _command(Node().serve, "scrub --json", secret="of another cluster")
 
     assert json.loads(result.stdout)["nodes"][0]["damaged_blobs"] == 1
@@ -329,9 +334,7 @@ def test_a_wrong_secret_costs_only_the_names_of_a_scrub() -> None:
     [(200, b'{"status": "ok"}'), (200, b"[" * 100_000), (404, b"<html>\n\x1bc" * 10_000)],
     ids=["JSON", "deep", "page"],
 )
-def test_another_server_at_the_address_is_one_short_line(
-    words: str, status: int, body: bytes
-) -> None:
+def test_wrong_server_gives_a_short_error(words: str, status: int, body: bytes) -> None:
     error = _command(_always(status, body), words).exception
 
     assert isinstance(error, AdminRefused)
@@ -339,9 +342,11 @@ def test_another_server_at_the_address_is_one_short_line(
     assert len(str(error)) < 1000
 
 
-@pytest.mark.parametrize("begun", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n"])
-def test_an_answer_that_drips_is_given_up(begun: bytes) -> None:
-    """Each byte came in time, so a command, or the live view of `status`, stood for as long as the other side liked."""
+@pytest.mark.parametrize(
+    "begun", [b"HTTP/1.1 200 OK\r\nX: ", b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n"]
+)
+def test_slow_response_times_out(begun: bytes) -> None:
+    """The deadline covers the whole response, so a slow server cannot stall a command."""
     sent: list[int] = []
 
     async def drip(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -363,19 +368,65 @@ def test_an_answer_that_drips_is_given_up(begun: bytes) -> None:
     asyncio.run(scenario())
 
 
-def test_a_read_that_meets_a_shortage_is_to_be_repeated() -> None:
-    """Scenario 44: the first scrape opens the files of a library; that was logged as a bug."""
+def test_read_without_file_descriptors_is_a_503() -> None:
+    """The first scrape opens a library's files. A lack of descriptors there is not a bug."""
     answer = _at(Node().serve, lambda at: ask(at, "GET", "/metrics"))
 
     assert answer.status == 503
-    assert "out of file descriptors" in answer.words
+    assert "out of file descriptors" in answer.message
 
 
-def test_a_fatal_stop_that_a_request_meets_ends_the_core() -> None:
-    """P19: Raft turns within a barrier. The core logged a bug of the request, and went on with what was half done."""
+def test_fatal_error_in_a_request_stops_the_core() -> None:
+    """P19: a read barrier runs a Raft tick, so the core must not continue after its failure."""
     node = Node()
 
     with pytest.raises(AdminUnreachable):
         _at(node.serve, lambda at: ask(at, "GET", "/readyz"))
 
     assert [stop.exit_code for stop in node.core.stops] == [EXIT_DAMAGE]
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/keys", {"name": 1}),
+        ("/keys", {"name": "x" * 65}),
+        ("/keys", {"read_only": "yes"}),
+        ("/keys", {"access": None}),
+        ("/keys", {"buckets": "one"}),
+        ("/keys", {"buckets": [""]}),
+        ("/keys", {"prefixes": ["p"] * 101}),
+        ("/keys/revoke", {}),
+        ("/keys/rotate-root", {"unknown": 1}),
+        ("/accounts", {"name": "a b"}),
+        ("/scrub", {"request": "00ff\n"}),
+        ("/member", []),
+    ],
+)
+def test_invalid_body_is_a_400(path, body):
+    answer = _at(Node().serve, lambda at: ask(at, "POST", path, body=body, root_secret_key=_ROOT))
+
+    assert answer.status == 400
+    assert answer.field("error")
+
+
+def test_client_ignores_proxy_variables(monkeypatch):
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))  # not listening, so a connection to it would fail
+        monkeypatch.setenv("http_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
+        for name in ("no_proxy", "NO_PROXY"):
+            monkeypatch.delenv(name, raising=False)
+
+        assert _at(Node().serve, lambda at: ask(at, "GET", "/healthz")).status == 200
+
+
+def test_supervisor_gateway_and_help_do_not_import_aiohttp():
+    """The supervisor imports the modules of both children before it forks them."""
+    program = """
+import sys
+import sos.node.core_main, sos.node.gateway, sos.node.supervisor
+from sos.cli.commands import sos
+sos.main(["--help"], standalone_mode=False)
+sys.exit("aiohttp" in sys.modules)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, stdout=subprocess.DEVNULL)

@@ -1,4 +1,4 @@
-"""`sos member` as a person sees it: progress, the end, an interruption, a node that does not answer."""
+"""The output and exit codes of `sos member`, against scripted responses."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.client import AdminAnswer, AdminUnreachable, WaitsForRoom
+from sos.admin.client import AdminAnswer, AdminUnreachable, WaitsForRoom, ask
 from sos.cli import member as module
 from sos.cli.member import member
-from sos.cli.status import show
+from sos.cli.status import fetch, show
 from sos.cluster.health.status import waiting_status
 
 Step = AdminAnswer | BaseException
@@ -25,7 +25,7 @@ def _answer(state: str, status: int = 200, **more: Any) -> AdminAnswer:
 
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
-    """Runs `sos member` against a node that answers one step after the other; time passes only by sleeping."""
+    """Run `sos member` against a list of responses, on a clock that only sleeping advances."""
     clock = [0.0]
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
 
@@ -38,20 +38,20 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
     def run(steps: Iterator[Step] | list[Step], *arguments: str) -> Result:
         given = iter(steps)
 
-        def ask(*_: object, **__: object) -> AdminAnswer:
+        def respond(*_: object, **__: object) -> AdminAnswer:
             step = next(given)
             if isinstance(step, BaseException):
                 raise step
             return step
 
-        monkeypatch.setattr(module, "ask", ask)
+        monkeypatch.setattr(module, ask.__name__, respond)
         return CliRunner().invoke(member, arguments)
 
     return run
 
 
-def test_it_asks_until_it_is_done(run: Callable[..., Result]) -> None:
-    """Progress and time to go, also without a terminal; then one line."""
+def test_change_is_polled_until_it_is_done(run: Callable[..., Result]) -> None:
+    """Progress and the remaining time are shown even without a terminal."""
     copying = _answer("working", step="n4 gets the blobs", progress={"blobs owed": 7}, eta_s=3.0)
     done = run(
         [copying, copying, copying, _answer("done", reason="n4 is a member")],
@@ -61,7 +61,7 @@ def test_it_asks_until_it_is_done(run: Callable[..., Result]) -> None:
     assert "n4 gets the blobs (blobs owed 7), 3 s to go" in done.stderr
 
 
-def test_what_was_done_before_is_already(run: Callable[..., Result]) -> None:
+def test_completed_change_reports_already(run: Callable[..., Result]) -> None:
     """Repeating a change that is done succeeds and says so."""
     done = run([_answer("already", reason="n4 is a member")], "add", "n4=10.0.0.4:7000")
     assert (done.exit_code, done.stdout) == (0, "already: n4 is a member\n")
@@ -75,15 +75,16 @@ def test_what_was_done_before_is_already(run: Callable[..., Result]) -> None:
         (AdminAnswer(status=403, body={"error": "n9 is unknown"}), 1),
     ],
 )
-def test_a_refusal_is_one_line(run: Callable[..., Result], answer: AdminAnswer, code: int) -> None:
-    """One line that says what to do, an exit code that is not 0."""
+def test_refusal_prints_its_reason_and_fails(
+    run: Callable[..., Result], answer: AdminAnswer, code: int
+) -> None:
     done = run([answer], "remove", "n9")
     assert (done.exit_code, done.stdout) == (code, "")
     assert "n9 is unknown" in done.stderr
 
 
-def test_a_node_that_is_away_for_a_while_is_asked_again(run: Callable[..., Result]) -> None:
-    """The asked node may restart, lose its leader, or be the one that is removed."""
+def test_briefly_unreachable_node_is_retried(run: Callable[..., Result]) -> None:
+    """The contacted node may restart, lose its leader, or be the member that is removed."""
     away: list[Step] = [AdminUnreachable("away")] * 20
     silent = AdminAnswer(status=503, body={"error": "no leader"})
     done = run(
@@ -99,15 +100,15 @@ def test_a_node_that_is_away_for_a_while_is_asked_again(run: Callable[..., Resul
     assert never.exit_code == 1
 
 
-def test_it_says_why_the_node_cannot_be_asked(run: Callable[..., Result]) -> None:
-    """One that waits for room had said so, and was called silent."""
+def test_error_says_why_the_node_is_unavailable(run: Callable[..., Result]) -> None:
+    """The message of a node that waits for disk space reaches the operator."""
     ended = run([WaitsForRoom("n1 has stopped and waits for room")], "remove", "n3")
     assert (ended.exit_code, ended.stdout) == (1, "")
     assert "n1 has stopped and waits for room; ask another node" in ended.stderr
 
 
 def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) -> None:
-    """A script must not hang: an election is waited for, nodes that are down are not."""
+    """The command waits for an election, but a script must not hang on a lost majority."""
     silent = _answer("unknown", reason="no majority answers")
     done = run([*[silent] * 60, _answer("done", reason="gone")], "remove", "n3")
     assert done.exit_code == 0
@@ -117,10 +118,10 @@ def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) ->
 
 
 @pytest.mark.parametrize(("flags", "code"), [((), 1), (("--wait", "60"), 0)])
-def test_it_does_not_wait_long_for_what_only_a_person_mends(
+def test_change_that_needs_an_operator_times_out(
     run: Callable[..., Result], flags: tuple[str, ...], code: int
 ) -> None:
-    """Bad input: an address at which nobody answers ends the command with the reason, unless more time was given."""
+    """An address at which no node answers fails the command, unless --wait allows more time."""
     absent = _answer("working", step="n4: connection refused", needs_person=True)
     steps: list[Step] = [*[absent] * 60, _answer("done", reason="n4 is a member")]
 
@@ -131,10 +132,10 @@ def test_it_does_not_wait_long_for_what_only_a_person_mends(
 
 
 @pytest.mark.parametrize(("wait_s", "code"), [("5", 1), ("100", 0)])
-def test_wait_also_says_how_long_the_asked_node_may_be_without_a_cluster(
+def test_wait_applies_to_a_node_without_a_cluster(
     run: Callable[..., Result], wait_s: str, code: int
 ) -> None:
-    """Bad input: the newcomer was asked instead of a member. It was 60 s, whatever was said."""
+    """The operator has contacted the joining node instead of a member."""
     lone = AdminAnswer(status=503, body={"error": "no cluster", "needs_person": True})
     steps: list[Step] = [*[lone] * 160, _answer("done", reason="n4 is a member")]
 
@@ -144,8 +145,8 @@ def test_wait_also_says_how_long_the_asked_node_may_be_without_a_cluster(
     assert ("no cluster; given up after 5 s" in done.stderr) is bool(code)
 
 
-def test_a_node_that_restarts_now_and_then_is_waited_for(run: Callable[..., Result]) -> None:
-    """A long copy outlasts many short absences."""
+def test_progress_resets_the_wait(run: Callable[..., Result]) -> None:
+    """Short outages during a long resync do not add up to the --wait limit."""
     absent = _answer("working", step="waiting for n4", needs_person=True)
     steps: list[Step] = [*[absent] * 20, _answer("working", step="n4 gets the blobs")]
 
@@ -154,10 +155,10 @@ def test_a_node_that_restarts_now_and_then_is_waited_for(run: Callable[..., Resu
     assert done.exit_code == 0
 
 
-def test_a_node_without_a_cluster_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An empty table and exit code 0 would pass for a cluster without members."""
+def test_list_fails_on_a_node_without_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An empty table and exit code 0 would look like a cluster without members."""
     status = waiting_status(node="n4@1", waiting=("waiting for n1",), is_damaged=False)
-    monkeypatch.setattr(module, "fetch", lambda _: status)
+    monkeypatch.setattr(module, fetch.__name__, lambda _: status)
 
     done = CliRunner().invoke(member, ["list"])
 
@@ -165,15 +166,15 @@ def test_a_node_without_a_cluster_lists_nobody(monkeypatch: pytest.MonkeyPatch) 
     assert "waiting for n1" in done.stderr
 
 
-def test_a_node_that_waits_to_be_admitted_lists_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It knows its cluster, and no leader tells it the members."""
+def test_list_fails_on_a_joining_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node knows its cluster id, but has not received the member list."""
     status = waiting_status(node="n4@1", waiting=(), is_damaged=False) | {"cluster_id": "00"}
-    monkeypatch.setattr(module, "fetch", lambda _: status)
+    monkeypatch.setattr(module, fetch.__name__, lambda _: status)
 
     done = CliRunner().invoke(member, ["list"])
 
     assert (done.exit_code, done.stdout) == (1, "")
-    assert "is no member yet" in done.stderr
+    assert "is not a member yet" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -184,21 +185,21 @@ def test_a_node_that_waits_to_be_admitted_lists_nobody(monkeypatch: pytest.Monke
         ("one:7000", "127.0.0.1:9000", "127.0.0.1:9000"),
     ],
 )
-def test_an_s3_address_is_shown_as_clients_dial_it(
+def test_wildcard_s3_address_is_shown_with_the_member_host(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     address: str,
     s3: str,
     shown: str,
 ) -> None:
-    """In both tables."""
+    """This holds for `sos status` and for `sos member list`."""
     row = {"name": "n1", "address": address, "s3": s3} | dict.fromkeys(
         ("reachable", "voter", "in_sync"), True
     )
     unknown = dict.fromkeys(("blobs_owed", "eta_s", "applied_index"))
     status = waiting_status(node="n1@1", waiting=(), is_damaged=False)
     status |= {"cluster_id": "00", "members": [row | unknown]}
-    monkeypatch.setattr(module, "fetch", lambda _: status)
+    monkeypatch.setattr(module, fetch.__name__, lambda _: status)
 
     show(status)
 
@@ -206,14 +207,13 @@ def test_an_s3_address_is_shown_as_clients_dial_it(
     assert shown in CliRunner().invoke(member, ["list"]).stdout
 
 
-def test_ctrl_c_says_that_repeating_goes_on(run: Callable[..., Result]) -> None:
-    """Safe to interrupt."""
+def test_ctrl_c_explains_how_to_resume(run: Callable[..., Result]) -> None:
     done = run([_answer("working", step="x"), KeyboardInterrupt()], "remove", "n3")
     assert done.exit_code == 130
     assert "the same command goes on" in done.stderr
 
 
-def test_names_and_addresses_are_one_word() -> None:
-    """Bad input: a usage error before anybody is asked."""
+def test_add_without_an_address_is_a_usage_error() -> None:
+    """The usage error is raised before any request is sent."""
     with pytest.raises(click.UsageError, match="is not NAME=HOST:PORT"):
         member.main(["add", "n4"], standalone_mode=False)

@@ -1,0 +1,45 @@
+"""Admin requests and responses as plain values, which can be used without importing aiohttp."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+# A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
+JsonObject = dict[str, Any]
+
+READ_METHODS: Final = ("GET", "HEAD")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """A complete HTTP request."""
+
+    method: str
+    path: str  # not percent-decoded, and without the query
+    headers: dict[str, str]  # ASCII, with lower-case names
+    body: bytes
+    client: str = ""  # the peer's IP address
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Response:
+    """A complete HTTP response. The HTTP server adds ``Retry-After`` to every 503."""
+
+    status: int
+    body: bytes
+    content_type: str = "text/plain; charset=utf-8"
+
+
+RequestHandler = Callable[[Request], Awaitable[Response]]
+
+
+def json_response(document: JsonObject, status: int = 200) -> Response:
+    body = json.dumps(document).encode() + b"\n"
+    return Response(status=status, body=body, content_type="application/json")
+
+
+def error_response(status: int, message: str) -> Response:
+    return json_response({"error": message}, status)

@@ -1,0 +1,150 @@
+"""The route table: how a route is declared, how a request finds it, and how its body is decoded."""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from sos.admin.audit import Audit
+from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
+from sos.admin.backend import AdminBackend, KeyStore
+from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
+from sos.admin.proof import Challenges
+
+Body = TypeVar("Body")
+
+
+class NotInCluster(Exception):
+    """The node belongs to no cluster: it is starting, or it is waiting for an operator."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PublicCall:
+    """What the handler of a public route receives."""
+
+    backend: AdminBackend
+    challenges: Challenges
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Call:
+    """What the handler of an authenticated route receives, besides the body."""
+
+    backend: AdminBackend
+    keys: KeyStore
+    caller: Caller
+
+
+PublicHandler = Callable[[PublicCall], Awaitable[Response]]
+Handler = Callable[[Call, Body], Awaitable[Response]]
+
+
+class Scheduling(enum.Enum):
+    """How the HTTP server's rate limit applies to a public route."""
+
+    RATE_LIMITED = enum.auto()
+    IMMEDIATE = enum.auto()  # exempt, because the handler costs almost nothing
+    COALESCED = enum.auto()  # all waiting requests share one call of the handler
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PublicRoute:
+    """A route that needs no credential."""
+
+    handler: PublicHandler
+    scheduling: Scheduling = Scheduling.RATE_LIMITED
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route(Generic[Body]):
+    """A route whose requests are authenticated and logged, and whose 200 responses are sealed."""
+
+    handler: Handler[Body]
+    body: type[Body]
+    audit: Audit
+    auth: AuthPolicy = ROOT_KEY_ONLY
+
+    def decode(self, payload: bytes) -> Body:
+        """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
+        try:
+            document = json.loads(payload or b"{}")
+            json.dumps(document, ensure_ascii=False).encode()  # rejects unpaired surrogates
+        except (ValueError, RecursionError):
+            document = None
+        if not isinstance(document, dict):
+            raise ValueError("the body is not a JSON object with UTF-8 strings")
+        body = self.body
+        if issubclass(body, msgspec.Struct) and body.__struct_config__.forbid_unknown_fields:
+            unknown = sorted(document.keys() - body.__struct_fields__)
+            if unknown:
+                # A newer client recognizes a node that is too old for a field by this wording.
+                raise ValueError(f"unknown: {', '.join(unknown)}")
+        return msgspec.convert(document, self.body)
+
+
+async def _not_found(*_: object) -> Response:
+    return error_response(404, "no such route")
+
+
+async def _method_not_allowed(_: PublicCall) -> Response:
+    return error_response(405, "only GET")
+
+
+_UNKNOWN_PROTECTED: Final = Route(handler=_not_found, body=JsonObject, audit=Audit("unknown"))
+
+
+class RouteTable:
+    """The routes of the admin port. Its decorators declare them."""
+
+    def __init__(self) -> None:
+        self._routes: dict[tuple[str, str], Route[Any]] = {}
+        self._public: dict[str, PublicRoute] = {}
+
+    def route(
+        self,
+        method: str,
+        path: str,
+        *,
+        body: type[Body],
+        audit: Audit,
+        auth: AuthPolicy = ROOT_KEY_ONLY,
+    ) -> Callable[[Handler[Body]], Handler[Body]]:
+        """Declare an authenticated route. A ValueError from its handler becomes a 400."""
+
+        def declare(handler: Handler[Body]) -> Handler[Body]:
+            assert (method, path) not in self._routes
+            self._routes[method, path] = Route(handler=handler, body=body, audit=audit, auth=auth)
+            return handler
+
+        return declare
+
+    def public_get(
+        self, path: str, scheduling: Scheduling = Scheduling.RATE_LIMITED
+    ) -> Callable[[PublicHandler], PublicHandler]:
+        """Declare a GET (and HEAD) route that needs no credential."""
+
+        def declare(handler: PublicHandler) -> PublicHandler:
+            assert path not in self._public
+            self._public[path] = PublicRoute(handler=handler, scheduling=scheduling)
+            return handler
+
+        return declare
+
+    def public_paths(self, scheduling: Scheduling) -> list[str]:
+        return [path for path, route in self._public.items() if route.scheduling is scheduling]
+
+    def find(self, method: str, path: str) -> Route[Any] | PublicRoute:
+        """Return the route of a request. For an unknown request, the route answers 404 or 405."""
+        if route := self._routes.get((method, path)):
+            return route
+        if method in READ_METHODS and path in self._public:
+            return self._public[path]
+        # Below a resource that only root may read, even a 404 requires the credential.
+        if any(verb == "GET" and path.startswith(prefix) for verb, prefix in self._routes):
+            return _UNKNOWN_PROTECTED
+        return PublicRoute(handler=_not_found if method in READ_METHODS else _method_not_allowed)
