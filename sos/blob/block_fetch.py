@@ -24,20 +24,25 @@ from sos.blob.store.format import block_count, block_size
 from sos.catalog.schema.model import BlobId, NodeId
 
 Blocks = AsyncGenerator[memoryview, None]
-# Streams that wait for their first block from this node's disk. There are as many threads for it; each further stream
-# would only hold a block while thousands of others have their turn on the loop.
+# The most streams that may wait for their first block from the local disk, equal to the number of
+# disk threads. Further streams would only hold a block in memory while they wait for the event
+# loop.
 _OPENING_MAX: Final = 8
-_TURN_S_MAX: Final = 0.25  # at another holder
-# Such a blob costs its holder little memory, but a turn would cost a round trip.
+_TURN_S_MAX: Final = 0.25  # How long one request may occupy a slot at a peer.
+# Blobs up to this size skip the per-peer slots. They cost the peer little memory, and waiting for a
+# slot would cost a round trip.
 _SMALL_BYTES: Final = 128 * KIB
-# Well above what a peer is given for its answer: where all disks are merely busy, asking others would only have them taken for down.
+# Reads prefer peers once the local disk has stalled for this long. The value is well above a peer's
+# response deadline: if all disks are merely busy, asking peers would only get them marked as down.
 _STALLED_S: Final = 2.5 * PEER_DEAD_S
 _READ_AHEAD_BLOCKS_MAX: Final = 32
 
 
 class BlobRead:
-    """A blob as the catalog describes it. ``is_copy``: to keep it, and nobody waits for it. ``also_bad``: its sound blocks may
-    come from copies that count no more.
+    """A read of one blob, with the size, checksum and holders that the catalog records.
+
+    ``is_copy`` marks a resync read, for which no client waits. ``also_bad`` allows intact blocks to
+    come from quarantined replicas.
     """
 
     __slots__ = ("also_bad", "blob_id", "block_count", "crc64", "holders", "is_copy", "size_bytes")
@@ -72,7 +77,11 @@ class BlockFetcher:
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
     ) -> None:
-        """``members``: who may have a bad copy of any blob. ``on_lost``: this node is a listed holder and has no good copy; the caller reports that to the catalog."""
+        """``members`` returns every member, since any of them may have a quarantined replica.
+
+        ``on_lost`` is called when the catalog lists this node as a holder but the local replica is
+        missing or corrupt. The callback reports the loss to the catalog.
+        """
         self._files = files
         self._peers = peers
         self._self_id = self_id
@@ -80,7 +89,7 @@ class BlockFetcher:
         self._on_lost = on_lost
         self._bad_copies = BadCopies(files, on_lost)
         self._opening = asyncio.Semaphore(_OPENING_MAX)
-        # As many at each other holder, which keeps some MiB for every answer that is on its way.
+        # Each peer gets the same limit, because it buffers several MiB per response in flight.
         self._asking: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(_OPENING_MAX)
         )
@@ -88,10 +97,10 @@ class BlockFetcher:
     async def has_valid_local_replica(
         self, wanted: BlobRead, throttle: Throttle, progress: Callable[[int], None]
     ) -> bool:
-        """Whether a copy is here that nobody counts yet, and every byte of it is right.
+        """Return whether a local replica exists and every byte of it is correct.
 
-        A node that was renewed after damage kept its blobs, on a disk that damaged something else. What is bad is
-        replaced by the copy that follows.
+        The catalog may not list the replica yet. A node that was rebuilt after catalog damage keeps
+        its blobs, but its disk has already corrupted something, so the whole file is read.
         """
         try:
             file = await self._files.open(
@@ -105,16 +114,18 @@ class BlockFetcher:
                     await throttle(len(block))
         except (FileNotFoundError, Corruption):
             return False
-        return await self._files.exists(wanted.blob_id)  # makes the name durable, too
+        # This call also makes the directory entry durable.
+        return await self._files.exists(wanted.blob_id)
 
     async def close(self) -> None:
-        """Wait until bad copies found so far are put away."""
+        """Wait until the corrupt replicas found so far are quarantined."""
         await self._bad_copies.close()
 
     async def fetch(self, wanted: BlobRead, index: int, stop: int, *, local: bool) -> Blocks:
-        """Blocks ``[index, stop)`` from the best sources; goes round them as long as a round yields anything.
+        """Yield blocks ``[index, stop)``, cycling through the sources while any makes progress.
 
-        What none of them can give may be sound in a copy that counts no more, because of another block.
+        If no source can supply a block, the block may still be intact in a replica that was
+        quarantined because of another block.
         """
         while index < stop:
             before, unreachable = index, False
@@ -126,7 +137,8 @@ class BlockFetcher:
                             index += 1
                             yield block
                 except (Unavailable, FileNotFoundError, Corruption) as error:
-                    # Its traceback would keep this frame, and the last block, until the collector comes.
+                    # The traceback would keep this frame, and the last block, alive until the next
+                    # garbage collection.
                     error.__traceback__ = None
                     if isinstance(error, Unavailable):
                         unreachable, last_error = True, error
@@ -143,7 +155,10 @@ class BlockFetcher:
                 raise ReplicasUnreachable(told) if unreachable else Corruption(told)
 
     def _sources(self, wanted: BlobRead, *, local: bool) -> list[PeerAddress | None]:
-        """``None`` is this node. Members that do not answer probes come last; this disk first, unless it is behind."""
+        """Return the sources in order of preference; ``None`` is the local disk.
+
+        The local disk comes first unless it has stalled. Suspect peers come last.
+        """
         others = [holder for holder in wanted.holders if holder.node != self._self_id]
         others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
         if not local:
@@ -154,7 +169,10 @@ class BlockFetcher:
         return [*others[:awake], None, *others[awake:]]
 
     async def _from_bad_copies(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
-        """Blocks from the first member that has a copy, good or bad, of which block ``index`` is sound, as far as that one goes."""
+        """Yield blocks from the first replica, quarantined or not, whose block ``index`` is intact.
+
+        The blocks end at that replica's next corrupt block.
+        """
         others = [one for one in self._members() if one.node != self._self_id]
         before = index
         for source in (None, *(one for one in others if not self._peers.is_down(one))):
@@ -199,7 +217,10 @@ class BlockFetcher:
                 yield block
 
     async def _from_disk(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
-        """From this node's disk. A bad copy is put away, and a missing one reported, if the catalog counts on it."""
+        """Yield blocks from the local disk.
+
+        A corrupt replica is quarantined. A missing one is reported if the catalog lists it.
+        """
         try:
             file = await self._files.open(
                 wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64
@@ -229,7 +250,7 @@ class BlockFetcher:
     async def _in_turn(
         self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
     ) -> Blocks:
-        """As ``_from_peer``, but few at a time wait for their first block."""
+        """Like ``_from_peer``, but limit how many requests wait for their first block at once."""
         blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
         async with aclosing(blocks):
             async with _short_turn(self._asking[peer.node]):
@@ -241,7 +262,7 @@ class BlockFetcher:
     async def _in_strides(
         self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
     ) -> Blocks:
-        """As ``_from_peer``, but no further ahead of whoever takes the blocks than need be."""
+        """Like ``_from_peer``, but request no more than the current read-ahead window at once."""
         now, window = asyncio.get_running_loop().time, 1
         while index < stop:
             end, began, own_s = min(index + window, stop), now(), 0.0
@@ -279,7 +300,10 @@ class BlockFetcher:
 
 @asynccontextmanager
 async def _short_turn(turns: asyncio.Semaphore) -> AsyncIterator[None]:
-    """A turn that ends by itself: else, before a holder that stalls, each would have its time-out after the other."""
+    """Hold a slot for at most ``_TURN_S_MAX``.
+
+    Without the limit, requests to a stalled peer would time out one after another.
+    """
     await turns.acquire()
     with ExitStack() as held:
         held.callback(turns.release)

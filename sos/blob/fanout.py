@@ -1,7 +1,8 @@
-"""The lanes of one write, and the rules of who is waited for.
+"""Fans one write out to its replica streams, and decides which members to wait for.
 
-The pace is that of the slowest member of the fastest quorum. A member beyond the quorum that falls behind is waited for a little
-(``_LAG_GRACE_S`` and a fifth of the upload's time, in all), then dropped from this write: resync brings it its copy.
+The write proceeds at the speed of the fastest quorum. It waits for a lagging member beyond the
+quorum for a total of ``_LAG_GRACE_S`` plus a fifth of the upload's duration. Then it drops that
+member, which gets its replica from resync later.
 """
 
 from __future__ import annotations
@@ -22,12 +23,15 @@ from sos.catalog.schema.model import BlobId, NodeId
 
 _LAG_GRACE_S: Final = 0.25
 _LAG_GRACE_SHARE: Final = 0.2
-_STALL_S: Final = 10.0  # the quorum takes nothing for so long: give up
+_STALL_S: Final = 10.0  # The write fails if the quorum accepts no data for this long.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WrittenBlob:
-    """A blob that is durable on ``holders``, at least a write quorum. ``crc64``: of the whole, raw."""
+    """A blob that is durable on ``holders``, which are at least a write quorum.
+
+    ``crc64`` is the CRC64NVME of the whole blob, as 8 raw bytes.
+    """
 
     blob_id: BlobId
     size_bytes: int
@@ -36,7 +40,7 @@ class WrittenBlob:
 
 
 class Upload:
-    """One write while it runs."""
+    """One write in progress, with a replica stream for each member."""
 
     def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock) -> None:
         self.blob_id = blob_id
@@ -46,18 +50,21 @@ class Upload:
         self._quorum = quorum
         self._clock = clock
         self._started = clock.monotonic()
-        self._held_s = 0.0  # time that the source waited only for members beyond the quorum
+        self._held_s = 0.0  # Time spent waiting only for members beyond the quorum.
         self._size_bytes = 0
         self._crc64 = 0
 
     def moved(self) -> None:
-        """Called by the lanes: one took a piece, or ended."""
+        """Wake the writer. A stream calls this when it has taken a piece or ended."""
         self._has_moved = True
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     async def push(self, piece: Piece, window_bytes: int) -> None:
-        """Give ``piece`` to every lane; returns when the source may go on. Raises: Unavailable, FatalStop."""
+        """Queue ``piece`` on every stream, and wait until the next piece may follow.
+
+        Raises: Unavailable, FatalStop.
+        """
         count = len(piece.data)
         if self._size_bytes:
             self._crc64 = combine_crc64nvme(self._crc64, piece.crc, count)
@@ -80,7 +87,7 @@ class Upload:
                 raise self._unavailable()
 
     async def _hold_for(self, behind: list[Lane]) -> None:
-        """The quorum could go on: wait for the others out of the budget of this write, then drop them."""
+        """Wait for lagging members beyond the quorum while the grace time lasts, then drop them."""
         before = self._clock.monotonic()
         budget_s = _LAG_GRACE_S + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
         if budget_s > 0:
@@ -91,7 +98,7 @@ class Upload:
             lane.give_up("fell behind")
 
     def go_without(self, nodes: Collection[NodeId]) -> None:
-        """Drop those of ``nodes`` for which this write keeps memory, if the others are a quorum."""
+        """Drop each of ``nodes`` that has data buffered, provided that a quorum remains."""
         alive = [lane for lane in self.lanes if lane.is_alive]
         if sum(lane.node not in nodes for lane in alive) >= self._quorum:
             for lane in alive:
@@ -99,13 +106,13 @@ class Upload:
                     lane.give_up("fell behind")
 
     def finish(self) -> None:
-        """The source ended: the lanes commit."""
+        """Signal the end of the body, so that each stream commits."""
         for lane in self.lanes:
             if lane.is_alive:
                 lane.push(None)
 
     async def wait_for_quorum(self) -> None:
-        """Until a write quorum is durable. Raises: Unavailable, FatalStop."""
+        """Wait until the blob is durable on a write quorum. Raises: Unavailable, FatalStop."""
         told_first = False
         while True:
             self._has_moved = False
@@ -120,7 +127,10 @@ class Upload:
                 raise self._unavailable()
 
     async def wait_for_rest(self, seconds: float, is_suspect: Callable[[NodeId], bool]) -> None:
-        """A little longer, for members beyond the quorum that were not late the last time. Raises: FatalStop."""
+        """Wait up to ``seconds`` for the remaining members, except suspect ones.
+
+        Raises: FatalStop.
+        """
         deadline = self._clock.monotonic() + seconds
         while True:
             self._has_moved = False
@@ -132,7 +142,7 @@ class Upload:
             await self._wait(left_s)
 
     def holds(self, lane: Lane) -> bool:
-        """Whether ``lane`` durably stored the very bytes that were sent."""
+        """Return whether ``lane`` has durably stored exactly the bytes that were sent."""
         stored = lane.stored
         return (
             stored is not None
@@ -141,7 +151,7 @@ class Upload:
         )
 
     def result(self) -> WrittenBlob:
-        """What is durable now."""
+        """Return the blob with the members on which it is durable now."""
         return WrittenBlob(
             blob_id=self.blob_id,
             size_bytes=self._size_bytes,
@@ -150,7 +160,7 @@ class Upload:
         )
 
     async def _wait(self, seconds: float) -> bool:
-        """Until a lane moved; ``False`` when none did in time."""
+        """Wait until a stream makes progress. Return False on timeout."""
         if not self._has_moved:
             self._waiter = asyncio.get_running_loop().create_future()
             await asyncio.wait((self._waiter,), timeout=seconds)
@@ -160,7 +170,7 @@ class Upload:
         possible = 0
         for lane in self.lanes:
             if isinstance(lane.error, FatalStop):
-                raise lane.error  # this process acknowledges nothing any more
+                raise lane.error  # After a disk error, this process must not acknowledge any write.
             possible += lane.is_alive or self.holds(lane)
         if possible < self._quorum:
             raise self._unavailable()

@@ -1,6 +1,8 @@
-"""Ids of new blobs: the applied index at which the upload began (8 bytes), a counter (1), chance (6), the directory of its file (1).
+"""Generates blob ids.
 
-Blobs that follow each other share a directory, so one sync of it serves a whole bundle of copies (docs/decisions/0102).
+An id has 16 bytes: the applied index at the start of the upload (8), a counter (1), random bytes
+(6), and the number of the file's directory (1). Consecutive blobs share a directory, so that one
+directory fsync covers a whole batch during resync.
 """
 
 from __future__ import annotations
@@ -12,28 +14,34 @@ from sos.catalog.schema.model import BlobId
 if TYPE_CHECKING:
     from sos.base.clock import IdSource
 
-_RUN_BLOBS: Final = 128  # fewer than the counter has values
+_RUN_BLOBS: Final = 128  # Blobs per directory run. The counter has more values than this.
 _DRAWN_BYTES: Final = 6
 
 
 class BlobIds:
-    """Those of one process. Two of one index are equal once in 2**64 times at most, whoever made them."""
+    """The id generator of one process.
+
+    Two ids with the same index collide with a probability of at most 2**-64, even across processes.
+    """
 
     def __init__(self, source: IdSource) -> None:
         self._source = source
         self._left = self._count = self._directory = 0
 
     def of_inline_body(self, index: int) -> BlobId:
-        """Of a body that is known to be one. In a run it would keep files apart."""
+        """Return an id for an inline body. It is outside any run, to keep runs of files
+        contiguous.
+        """
         return BlobId(index.to_bytes(8, "big") + self._source.random_bytes(8))
 
     def of_file(self, index: int) -> BlobId:
-        """The next of a run, whose directory and first count are drawn."""
+        """Return the next id of the current run. A new run draws its directory and first count."""
         if not self._left:
             self._count, self._directory = self._source.random_bytes(2)
             self._left = _RUN_BLOBS
         self._left -= 1
         self._count = (self._count + 1) % 256
-        # For each one: a machine that is put back with its memory counts the same again.
+        # Each id gets fresh random bytes, because a VM restored from a memory snapshot repeats the
+        # counter.
         drawn = self._source.random_bytes(_DRAWN_BYTES)
         return BlobId(index.to_bytes(8, "big") + bytes((self._count, *drawn, self._directory)))

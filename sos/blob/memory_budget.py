@@ -1,7 +1,8 @@
-"""Memory for bodies on their way in, of one gateway: newcomers are refused before it is gone.
+"""Limits the memory of a gateway's uploads, and rejects new uploads before it runs out.
 
-What counts is what is really held, so thousands of slow clients cost little, and a few fast ones in front of a slow disk
-much. Replicas that other members send are counted, but not refused here: a node that is short of memory stays in touch.
+The limit counts the buffers actually in use. Thousands of slow clients therefore cost little, while
+a few fast clients in front of a slow disk cost a lot. Replicas arriving from other members are
+counted but not rejected here, so a node that is short of memory keeps replicating.
 """
 
 from __future__ import annotations
@@ -16,34 +17,36 @@ from sos.base.limits import BODY_IDLE_S_MAX, GIB, KIB, MIB
 from sos.blob.store.buffers import held_bytes
 from sos.host.memory_sizes import MemoryBudget
 
-# What an upload holds that waits for its turn (``sos/s3/http/upload_admission.py``): what a look at its socket brought, and a rest.
+# The memory of an upload that waits for a slot (``sos.s3.http.upload_admission``): one socket read
+# plus a leftover.
 _WAITING_BYTES: Final = 384 * KIB
-_HELD_BYTES_MAX: Final = 48 * MIB  # more makes no disk faster
+_HELD_BYTES_MAX: Final = 48 * MIB  # Buffering more than this does not make a disk faster.
 _LOOK_S: Final = 0.01
 
 
 class UploadRoom:
-    """The uploads of one process share ``budget_bytes``; one alone always goes on."""
+    """Shares ``budget_bytes`` among the uploads of a gateway. A sole upload is always admitted."""
 
     def __init__(self, budget_bytes: int = GIB, held: Callable[[], int] = held_bytes) -> None:
         self._budget = MemoryBudget(budget_bytes)
-        self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)  # beyond it all wait
+        # All uploads pause above this.
+        self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)
         self._held = held
 
     def upload(self) -> AbstractContextManager[None]:
-        """For as long as an upload runs. Raises: QueueFull: there is no room for another one."""
+        """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""
         return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=self._held())
 
     async def wait(self, make_room: Callable[[], None]) -> None:
-        """Until the next piece may be taken: disks and members are behind. ``make_room`` is called meanwhile, often.
+        """Wait until disks and members have drained enough for the next piece.
 
-        Raises: QueueFull when that takes too long.
+        ``make_room`` is called repeatedly while waiting. Raises: QueueFull on timeout.
         """
         if self._held() <= self.held_bytes_max:
             return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
-                # Buffers are let go of in threads, too: looking is cheaper than being told.
+                # Threads release buffers too, so polling is cheaper than notification.
                 while self._held() > self.held_bytes_max:
                     make_room()
                     await asyncio.sleep(_LOOK_S)

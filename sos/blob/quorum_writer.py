@@ -1,6 +1,6 @@
-"""Writes a blob to a write quorum of the members, all at once, in bounded memory.
+"""Writes a blob to all members in parallel, in bounded memory, until a quorum has stored it.
 
-``upload.py`` has the rules of who is waited for.
+``fanout`` decides which members a write waits for.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
 from sos.catalog.schema.model import BlobId, NodeId
 
-# Divides a block; large enough that frames and thread hops cost little.
+# This size divides a block, and is large enough to amortize framing and thread handoffs.
 PIECE_BYTES: Final = 512 * KIB
-_SHORT_PIECE_BYTES: Final = 128 * KIB  # worth its frame: does not wait for the next chunk
+_SHORT_PIECE_BYTES: Final = 128 * KIB  # A piece of this size is sent without waiting for more data.
 _PIECE_S_MAX: Final = 4.0
-_WINDOW_BYTES_MAX: Final = 8 * MIB  # queued for one member of one write
+_WINDOW_BYTES_MAX: Final = 8 * MIB  # The most that one write queues for one member.
 _WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES
-_WINDOWS_BYTES: Final = 64 * MIB  # shared by the writes of this process
-# Design, section 5: how long the members beyond the quorum are waited for.
+_WINDOWS_BYTES: Final = 64 * MIB  # The total that all writes of this process share.
+# Bounds on how long a write waits for the members beyond its quorum.
 _REST_S_MIN: Final = 0.02
 _REST_S_MAX: Final = 1.0
 
@@ -50,7 +50,7 @@ assert _PIECE_S_MAX + BODY_IDLE_S_MAX < PEER_BODY_IDLE_S_MAX
 
 
 class BlobWriter:
-    """The writes of one gateway process."""
+    """Writes blobs to a quorum. Each gateway has one."""
 
     def __init__(
         self,
@@ -63,9 +63,10 @@ class BlobWriter:
         clock: Clock | None = None,
         room: UploadRoom | None = None,
     ) -> None:
-        """``is_named``: whether this node's catalog names a blob; then its copy here stays (protocols.md 4.5).
+        """``is_named`` returns whether the local catalog references a blob.
 
-        ``on_late_holder``: a member finished after ``write`` returned; it reports its own copies, too.
+        The local replica of a referenced blob is never dropped. ``on_late_holder`` is called when a
+        member, possibly this node, finishes its replica after ``write`` has returned.
         """
         self._files = files
         self._peers = peers
@@ -85,10 +86,13 @@ class BlobWriter:
         members: Sequence[PeerAddress],
         quorum: int,
     ) -> WrittenBlob:
-        """Store what ``chunks`` yields on ``members``; chunks may have any size and must not change afterwards.
+        """Store the data from ``chunks`` on ``members``.
 
-        If ``chunks`` raises, nothing is kept anywhere, and its error rises. Raises: NoMajority (no write quorum), StorageFull
-        (none, because disks are full), QueueFull (no memory for another upload), FatalStop.
+        Chunks may have any size and must not be modified afterwards. If ``chunks`` raises, all
+        replicas are discarded and the error propagates.
+
+        Raises: NoMajority (no write quorum), StorageFull (no quorum because disks are full),
+        QueueFull (no memory for another upload), FatalStop.
         """
         assert quorum >= 1
         upload = Upload(quorum=quorum, clock=self._clock, blob_id=blob_id)
@@ -109,7 +113,8 @@ class BlobWriter:
             async with aclosing(_pieces(chunks, self._clock)) as pieces:
                 async for piece in pieces:
                     await upload.push(piece, self._window_bytes())
-                    del piece  # else all uploads would wait for what each of them holds
+                    # Otherwise all uploads could wait for memory that they hold themselves.
+                    del piece
                     await self._room.wait(self._slow_peers.make_room)
             hit("put.replicate.sent")
             upload.finish()
@@ -127,17 +132,24 @@ class BlobWriter:
         return written
 
     async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
-        """Have every reachable one of ``members`` drop a blob that no command will name. Never raises: the sweep is the truth."""
+        """Ask ``members`` to delete a blob that no command will reference.
+
+        This is best effort and never raises. Garbage collection removes whatever remains.
+        """
         await asyncio.gather(*(self._drop_at(member, blob_id) for member in members))
 
     async def close(self) -> None:
-        """Wait for late answers and for what is being undone."""
+        """Wait for late replicas and for the cleanup of failed writes."""
         if self._background:
             await asyncio.wait(tuple(self._background))
 
     # --- members ----------------------------------------------------------------------------------
     def _chosen(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
-        """Members that are up and keep up, as far as that is a quorum; at worst all: one may just have come back."""
+        """Choose the members to write to.
+
+        Members that are down or backlogged are left out as long as a quorum remains. As a last
+        resort all members are tried, because one may just have come back.
+        """
         up = [member for member in members if not self._peers.is_down(member)]
         free = [member for member in up if not self._slow_peers.has_backlog(member.node)]
         return next((some for some in (free, up) if len(some) >= quorum), list(members))
@@ -151,15 +163,19 @@ class BlobWriter:
         share_bytes = _WINDOWS_BYTES // self._slow_peers.uploads
         return max(_WINDOW_BYTES_MIN, min(_WINDOW_BYTES_MAX, share_bytes))
 
-    # --- after the answer -------------------------------------------------------------------------
+    # --- after the write has returned -------------------------------------------------------------
     def is_slow(self, node: NodeId) -> bool:
-        """Whether writes do not wait for ``node`` beyond their quorum."""
+        """Return whether writes skip waiting for ``node`` once they have their quorum."""
         return self._peers.is_suspect(node) or self._slow_peers.is_late(node)
 
     def _leave_late(
         self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float, took_s: float
     ) -> None:
-        """Members that did not make it in time: suspect until they answer a probe; a late answer is still reported."""
+        """Record each member's lag, and keep following the streams that have not finished.
+
+        An unfinished member is suspect until it answers a probe. Its replica is still reported if
+        it completes.
+        """
         addresses = {member.node: member for member in members}
         for lane in upload.lanes:
             if upload.holds(lane):
@@ -180,7 +196,7 @@ class BlobWriter:
             lane.give_up("too late")
 
     def _undo(self, upload: Upload, members: Sequence[PeerAddress]) -> None:
-        """Nothing may stay: lanes under way are cut, what is stored or about to be is dropped."""
+        """Clean up a failed write: abort running streams, and delete committed replicas."""
         addresses = {member.node: member for member in members}
         for lane in upload.lanes:
             if lane.is_alive and not lane.is_committing:
@@ -202,7 +218,7 @@ class BlobWriter:
             else:
                 await self._peers.drop(member, blob_id)
         except (Unavailable, DiskFull, FatalStop, MemoryError):
-            return  # it is an orphan then
+            return  # Garbage collection removes the orphan later.
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.ensure_future(work)
@@ -211,10 +227,10 @@ class BlobWriter:
 
 
 async def _pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece, None]:
-    """Chunks of any size as pieces that end at multiples of ``PIECE_BYTES``.
+    """Regroup chunks of any size into pieces that end at multiples of ``PIECE_BYTES``.
 
-    Also shorter ones: of short chunks, so that they wait for nothing, and from a slow client, so that the members see that the
-    body is alive.
+    A shorter piece is sent when a chunk leaves enough to be worth a frame, and when the client is
+    slow, so that the members see that the upload is alive.
     """
     parts: list[Buffer] = []
     room = PIECE_BYTES
@@ -245,7 +261,7 @@ def _join(parts: list[Buffer]) -> Piece:
     if len(parts) == 1 and is_aligned(parts[0]):
         data = parts[0]
     elif count < PAGE_BYTES:
-        data = b"".join(parts)  # a few bytes of a slow client are not to take a page
+        data = b"".join(parts)  # A few bytes from a slow client must not occupy a whole page.
     else:
         data = aligned_buffer(count)
         position = 0

@@ -1,6 +1,7 @@
-"""Reads a blob from whoever holds a good replica: this node's disk first, then other holders, also in mid-stream.
+"""Serves client reads of a blob as a stream of verified bytes.
 
-Works in whole blocks: each was verified, at the source and again here, before a byte of it is given out.
+``block_fetch`` chooses the replica: the local disk first, then other holders, with failover in
+mid-stream. This module cuts the blocks to the requested range and pins the blob for slow clients.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ def _unchecked(blob_id: BlobId) -> Unavailable:
 
 
 class BlobStream:
-    """Verified bytes of one range, as ``async for``; use it as ``async with`` so that its source is released."""
+    """An async iterator over the verified bytes of a range. ``async with`` releases its source."""
 
     def __init__(
         self,
@@ -35,7 +36,7 @@ class BlobStream:
         *,
         read_from: Callable[[int], Blocks],
     ) -> None:
-        """``read_from``: the bytes of the range from a position in it on."""
+        """``read_from`` reopens the range at an offset relative to its start."""
         self._first = first
         self._rest = rest
         self._pinning = pinning
@@ -45,14 +46,14 @@ class BlobStream:
         return self
 
     async def __anext__(self) -> memoryview:
-        """Raises: Unavailable, Corruption, when no holder can go on."""
+        """Return the next piece. Raises: Unavailable or Corruption if no holder can supply it."""
         if self._first is not None:
             first, self._first = self._first, None
             return first
         return await anext(self._rest)
 
     async def restart(self, position: int) -> None:
-        """Let go of what is in memory; the next piece begins ``position`` bytes into the range, verified again."""
+        """Release all buffered data, and continue at ``position`` bytes into the range."""
         self._first = None
         await self._rest.aclose()
         self._rest = self._read_from(position)
@@ -69,7 +70,7 @@ class BlobStream:
 
 
 class BlobReader:
-    """The reads of one gateway process."""
+    """Opens blobs for client reads. Each gateway has one."""
 
     def __init__(
         self,
@@ -80,7 +81,7 @@ class BlobReader:
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
     ) -> None:
-        """``members``: who may have a bad copy of any blob. ``on_lost``: this node is a listed holder and has no good copy; the caller reports that to the catalog."""
+        """``members`` and ``on_lost`` are described at ``BlockFetcher``."""
         self._files = files
         self._peers = peers
         self._self_id = self_id
@@ -98,10 +99,12 @@ class BlobReader:
         start: int = 0,
         stop: int | None = None,
     ) -> BlobStream:
-        """The bytes ``[start, stop)`` of a blob as the catalog describes it; the first block is verified when this returns.
+        """Open the bytes ``[start, stop)`` of a blob. The first block is verified on return.
 
-        Raises: Unavailable (no good copy found, and a listed holder could not be asked, or a copy here lacks only its name),
-        Corruption (every listed holder said "not here" or "damaged").
+        Raises:
+        - Unavailable: no valid replica was found, and either a listed holder was unreachable or a
+          complete local download has not been verified yet.
+        - Corruption: every listed holder reported its replica as missing or corrupt.
         """
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
@@ -125,9 +128,12 @@ class BlobReader:
         )
 
     async def _check_bad_copies(self, wanted: BlobRead, start: int, stop: int) -> None:
-        """Whether they have all of the range together: else nobody gets a part of it. Raises: as ``open``."""
+        """Check that all replicas together, including quarantined ones, cover the whole range.
+
+        Otherwise the client must get an error instead of part of the range. Raises: as ``open``.
+        """
         wanted.also_bad = True
-        # Asked first: a copy that gets its name meanwhile is read below.
+        # Check this first: a download that is renamed into place meanwhile is then read below.
         is_coming = await self._files.lacks_only_name(wanted.blob_id, wanted.size_bytes)
         try:
             async with aclosing(self._cut(wanted, start, stop)) as blocks:
@@ -139,7 +145,11 @@ class BlobReader:
             raise
 
     async def is_here(self, *, blob_id: BlobId, size_bytes: int, crc64: bytes) -> bool:
-        """Whether this disk has a sound copy, counted or not; reads all of it. Raises: Unavailable: not known yet."""
+        """Read the whole local replica, listed in the catalog or not, and return whether it is
+        valid.
+
+        Raises: Unavailable if a complete local download has not been verified yet.
+        """
         is_coming = await self._files.lacks_only_name(blob_id, size_bytes)
         if await self.blocks.has_valid_local_replica(
             BlobRead(blob_id, size_bytes, crc64, ()), unthrottled, lambda _: None
@@ -150,7 +160,7 @@ class BlobReader:
         return False
 
     def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> Pinning:
-        """Keep blobs at their holders until it is stopped, for a reader that takes long."""
+        """Pin blobs at their holders for a slow reader, until the result is stopped."""
         return Pinning(self._files, self._peers, self_id=self._self_id, copies=copies)
 
     async def close(self) -> None:
@@ -158,7 +168,7 @@ class BlobReader:
         await self.blocks.close()
 
     async def _cut(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
-        """The blocks that ``[start, stop)`` touches, cut to it."""
+        """Yield the blocks that overlap ``[start, stop)``, trimmed to that range."""
         if start == stop:
             return
         position = start - start % BLOCK_BYTES

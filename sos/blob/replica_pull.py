@@ -21,8 +21,11 @@ from sos.catalog.schema.model import BlobId, NodeId
 def least_busy(
     holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
 ) -> list[PeerAddress]:
-    """In the order in which they are asked for a copy: else all copies end up waiting for one that yields to its clients."""
-    first = crc32(blob_id) % max(len(holders), 1)  # equals share the work
+    """Order ``holders`` by their number of pulls in flight, fewest first.
+
+    Without this, all pulls would end up queued at the slowest holder.
+    """
+    first = crc32(blob_id) % max(len(holders), 1)  # Ties are broken by blob id, to spread the load.
     return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
 
 
@@ -33,7 +36,7 @@ class ReplicaPuller:
         self._files = files
         self._blocks = blocks
         self._self_id = self_id
-        self._pulling: Counter[NodeId] = Counter()  # copies under way, by who is asked first
+        self._pulling: Counter[NodeId] = Counter()  # Pulls in flight, by first source.
 
     async def pull(
         self,
@@ -45,10 +48,13 @@ class ReplicaPuller:
         throttle: Throttle = unthrottled,
         progress: Callable[[int], None] = lambda _: None,
     ) -> int:
-        """Bring a replica to this disk from ``holders``; how many bytes were copied: 0 if all were here.
+        """Copy a replica from ``holders`` to the local disk, and return the bytes transferred.
 
-        ``throttle``: waited for with the bytes of each block, read here or elsewhere. ``progress``: told how many bytes the copy
-        has by now. Raises: as ``open``; DiskFull, FatalStop.
+        The result is 0 if a valid replica was already present. ``throttle`` is awaited for each
+        block, whether it is read locally or remotely. ``progress`` receives the replica's size so
+        far.
+
+        Raises: the errors of ``BlobReader.open``, DiskFull, FatalStop.
         """
         others = [holder for holder in holders if holder.node != self._self_id]
         sources = least_busy(others, self._pulling, blob_id)
@@ -74,7 +80,10 @@ class ReplicaPuller:
         *,
         goes_on: bool,
     ) -> int:
-        """How many bytes were copied. ``goes_on``: with what an earlier attempt left here. Raises: DamagedCopy."""
+        """Download the replica and return the bytes transferred.
+
+        ``goes_on`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
+        """
         size_bytes, stop = wanted.size_bytes, wanted.block_count
         async with self._files.create(wanted.blob_id, is_copy=True) as sink:
             begun = await sink.go_on(size_bytes, throttle) if goes_on else 0
@@ -86,7 +95,8 @@ class ReplicaPuller:
                     progress(sink.size_bytes)
                     await throttle(len(block))
             if sink.size_bytes != size_bytes or sink.crc64 != wanted.crc64:
-                error = DamagedCopy if begun else Corruption  # the power failed since
+                # A power loss may have corrupted the resumed part, which was not synced.
+                error = DamagedCopy if begun else Corruption
                 raise error(f"blob {wanted.blob_id.hex()}: the blocks are not the whole")
             await sink.commit()
             return size_bytes - begun

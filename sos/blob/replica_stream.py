@@ -1,4 +1,4 @@
-"""One member's share of one write: a queue of pieces in memory, and a task that carries them to its disk."""
+"""Streams one write to one member: a queue of pieces, and a task that delivers them."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ Buffer = bytes | bytearray | memoryview
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Consecutive bytes of one block, shared by all lanes; never changed."""
+    """Consecutive bytes within one block. All streams share the piece, so it is immutable."""
 
     data: Buffer
     crc: int
 
 
 class Target(Protocol):
-    """Where a lane leads: a local sink or a stream to a peer. Left without ``commit`` it keeps nothing."""
+    """A stream's destination: a local file or a peer. Without ``commit`` nothing is kept."""
 
     @property
     def unsent_bytes(self) -> int:
-        """Of what ``write`` took: what waits in this process for another node."""
+        """Bytes that ``write`` accepted and that are still buffered for the peer."""
         ...
 
     async def write(self, data: Buffer, crc: int | None = None) -> None: ...
@@ -40,7 +40,10 @@ class Target(Protocol):
 
 
 class Lane:
-    """Runs from construction. ``on_change`` is called when it took a piece and when it ended."""
+    """The stream of one write to one member. It starts running on construction.
+
+    ``on_change`` is called each time the stream takes a piece from its queue, and when it ends.
+    """
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class Lane:
     ) -> None:
         self.node = node
         self.stored: StoredBlob | None = None
-        self.stored_at = inf  # by the monotonic clock
+        self.stored_at = inf  # Monotonic time.
         self.error: Exception | None = None
         self.queued_bytes = 0
         self.is_committing = False
@@ -59,29 +62,30 @@ class Lane:
         self._clock = clock
         self._target = target
         self._opened: Target | None = None
-        self._new_bytes = 0  # pushed since the last look
+        self._new_bytes = 0  # Bytes pushed since the last ``unsent_since_last_look``.
         self._on_change = on_change
-        self._pieces: list[Piece | None] = []  # few, for they are blocks; None: the end of the body
+        # The pieces are large, so the list stays short. None marks the end of the body.
+        self._pieces: list[Piece | None] = []
         self._waiting: asyncio.Future[None] | None = None
         self.task = asyncio.ensure_future(self._run())
 
     @property
     def is_alive(self) -> bool:
-        """Neither stored yet nor failed."""
+        """Whether the stream has neither committed nor failed."""
         return self.stored is None and self.error is None
 
     @property
     def unsent_bytes(self) -> int:
-        """What this process keeps in memory for the member: queued here, or in front of a socket."""
+        """Bytes held in memory for this member, in the queue or in the socket's write buffer."""
         return self.queued_bytes + (0 if self._opened is None else self._opened.unsent_bytes)
 
     def unsent_since_last_look(self) -> int:
-        """Those of ``unsent_bytes`` that were here at the last call already."""
+        """Return how many of ``unsent_bytes`` were already buffered at the previous call."""
         new_bytes, self._new_bytes = self._new_bytes, 0
         return max(self.unsent_bytes - new_bytes, 0)
 
     def push(self, piece: Piece | None) -> None:
-        """Queue a piece; ``None`` ends the body."""
+        """Queue a piece. ``None`` ends the body."""
         self._pieces.append(piece)
         if piece is not None:
             self.queued_bytes += len(piece.data)
@@ -90,7 +94,7 @@ class Lane:
             self._waiting.set_result(None)
 
     def give_up(self, reason: str) -> None:
-        """Drop this member from the write; what it holds in memory goes at once."""
+        """Drop this member from the write, and release its queued pieces."""
         if self.is_alive:
             self.was_dropped = True
             self.error = PeerUnreachable(reason)
@@ -104,16 +108,18 @@ class Lane:
                 self._opened = target
                 while (piece := await self._next()) is not None:
                     await target.write(piece.data, piece.crc)
-                    del piece  # its memory goes now, not when a slow client has sent the next one
+                    # Release the piece now; a slow client may take long to send the next.
+                    del piece
                 self.is_committing = True
                 self.stored = await target.commit()
                 self.stored_at = self._clock.monotonic()
         except (Unavailable, DiskFull, Corruption, FatalStop) as error:
-            # Its traceback has this frame, and those of the write: a cycle, with a piece in it.
+            # The traceback references this frame and the writer's frames, forming a cycle that
+            # would keep a piece alive.
             error.__traceback__ = None
             self.error = self.error or error
         except BaseException as error:
-            # Cancelled, or a bug: whoever waits for this lane must not wait for ever.
+            # After cancellation or a bug, the writer must still see that this stream ended.
             self.error = self.error or PeerUnreachable(f"ended by {type(error).__name__}")
             raise
         finally:
@@ -121,7 +127,7 @@ class Lane:
             self._pieces.clear()
             self.queued_bytes = 0
             self._on_change()
-            self._on_change = _nothing  # else it and its upload would keep each other
+            self._on_change = _nothing  # Break the reference cycle with the write.
 
     async def _next(self) -> Piece | None:
         while not self._pieces:
@@ -135,4 +141,4 @@ class Lane:
 
 
 def _nothing() -> None:
-    """Nobody listens any more."""
+    """Replace ``on_change`` after the stream has ended."""

@@ -1,7 +1,12 @@
-"""Members that answer probes and yet are late: their disks are slow, so writes do not wait for them.
+"""Tracks slow members, so that they neither delay writes nor exhaust the gateway's memory.
 
-Waiting for a third copy costs a write up to half of what it took. With a disk that takes 200 ms a sync every write paid that,
-and in vain. Each copy is finished all the same, so each tells how its disk is doing now.
+A write normally waits briefly for replicas beyond its quorum, which adds up to half of its
+duration. That wait is wasted on a member that answers probes but has a slow disk, so writes skip it
+for such a member. The replica still completes in the background, and its timing shows when the
+member has recovered.
+
+``fanout`` bounds the memory of each write. This module bounds what all writes together buffer for
+slow members and send to them.
 """
 
 from __future__ import annotations
@@ -16,36 +21,45 @@ from sos.blob.fanout import Upload
 from sos.blob.replica_stream import Lane
 from sos.catalog.schema.model import NodeId
 
-SLOW_S: Final = 0.1  # behind the quorum; a busy but healthy member is some ten milliseconds late
-# Of a write that waited for the copy: under full load a healthy member is later than SLOW_S, and waiting keeps it in step.
+# A member that finishes this long after the quorum is slow. A busy but healthy member lags by tens
+# of milliseconds.
+SLOW_S: Final = 0.1
+# A member may also lag by this share of a write that waited for it. Under full load a healthy
+# member exceeds SLOW_S, and waiting keeps it in step.
 _BORNE_SHARE: Final = 0.25
-_BELIEVED_S: Final = 10.0  # without news the next write waits again
-# A member with so many unanswered copies of finished writes, one of them so old, gets no further one.
+# Without a new measurement for this long, writes wait for the member again.
+_BELIEVED_S: Final = 10.0
+# A member receives no new replicas while this many are unacknowledged from finished writes, and the
+# oldest of them has been pending for ``_BACKLOG_S``.
 BACKLOG_BLOBS: Final = 8
 _BACKLOG_S: Final = 1.0
-# In which a member that keeps up takes what the room holds; also one on a shared link of 1 Gbit/s.
+# A healthy member drains the whole upload buffer in this time, even on a shared 1 Gbit/s link.
 _OVERDUE_S: Final = 1.0
 
 
 class SlowPeers:
-    """The writes under way, and the lanes that go on after their write has returned."""
+    """Tracks the lag of each member, including this node, and the data buffered for it."""
 
     def __init__(self, clock: Clock, *, room_bytes: int) -> None:
-        """``room_bytes``: with more than that in memory all uploads wait."""
+        """All uploads pause while more than ``room_bytes`` is buffered."""
         self._clock = clock
         self._room_bytes = room_bytes
         self._uploads: dict[Upload, None] = {}
-        self._lingering: defaultdict[NodeId, dict[Lane, float]] = defaultdict(dict)  # since when
+        # Streams that outlive their write, with the time at which the write returned.
+        self._lingering: defaultdict[NodeId, dict[Lane, float]] = defaultdict(dict)
         self._looked_at = float("-inf")
         self._late_at: dict[NodeId, float] = {}
 
     def is_late(self, node: NodeId) -> bool:
-        """Whether a copy on ``node`` is not worth waiting for."""
+        """Return whether ``node`` was recently too slow to be worth waiting for."""
         at = self._late_at.get(node)
         return at is not None and self._clock.monotonic() - at < _BELIEVED_S
 
     def finished(self, node: NodeId, *, behind_s: float, write_s: float = 0.0) -> None:
-        """``node`` was done with a blob so long after the quorum was. ``write_s``: what the quorum took, if the write waited on."""
+        """Record that ``node`` finished a replica ``behind_s`` after the quorum.
+
+        ``write_s`` is the time that the quorum took, if the write waited for ``node``.
+        """
         if behind_s < max(SLOW_S, _BORNE_SHARE * write_s):
             self._late_at.pop(node, None)
         else:
@@ -53,12 +67,12 @@ class SlowPeers:
 
     @property
     def uploads(self) -> int:
-        """How many writes are under way."""
+        """The number of writes in progress."""
         return len(self._uploads)
 
     @contextmanager
     def watching(self, upload: Upload) -> Iterator[None]:
-        """For as long as ``upload`` runs."""
+        """Track ``upload`` for the duration of the block."""
         self._uploads[upload] = None
         try:
             yield
@@ -66,7 +80,10 @@ class SlowPeers:
             del self._uploads[upload]
 
     def linger(self, lane: Lane) -> bool:
-        """Whether ``lane`` may go on after its write, until ``ended``; else it is given up."""
+        """Let ``lane`` continue after its write has returned, or abort it if memory is short.
+
+        If this returns True, the caller must call ``ended`` later.
+        """
         if sum(one.unsent_bytes for one in (lane, *self._late_lanes())) > self._room_bytes * 2 // 3:
             lane.give_up("too late")
             return False
@@ -74,16 +91,21 @@ class SlowPeers:
         return True
 
     def ended(self, lane: Lane) -> None:
-        """Nobody waits for ``lane`` any more."""
+        """Stop tracking a stream that ``linger`` accepted."""
         del self._lingering[lane.node][lane]
 
     def has_backlog(self, node: NodeId) -> bool:
-        """Whether ``node`` takes copies faster than it stores them: its socket does not show that."""
+        """Return whether ``node`` accepts replicas faster than it stores them.
+
+        TCP backpressure does not reveal this.
+        """
         since = self._lingering.get(node, {}).values()
         return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= _BACKLOG_S
 
     def make_room(self) -> None:
-        """Call it while uploads wait for memory: a member that leaves much of that untouched is dropped from the writes."""
+        """Drop members whose buffered data is not draining. Called while uploads wait for
+        memory.
+        """
         now = self._clock.monotonic()
         if now - self._looked_at < _OVERDUE_S:
             return
@@ -92,7 +114,8 @@ class SlowPeers:
         for lanes in (self._late_lanes(), *(upload.lanes for upload in self._uploads)):
             for lane in lanes:
                 overdue[lane.node] += lane.unsent_since_last_look()
-        # A quarter, for a piece may take twice its bytes, and others have a part of the room.
+        # The threshold is a quarter, because a piece may occupy twice its size and other members
+        # use part of the buffer.
         behind = {node for node, count in overdue.items() if count > self._room_bytes // 4}
         for upload in self._uploads:
             upload.go_without(behind)

@@ -1,7 +1,8 @@
-"""The memory of a gateway as the kernel counts it: gives back what is free, and tells when it is short.
+"""Watches a gateway's resident memory, and returns free heap memory to the kernel.
 
-The C library keeps what a burst of requests left free: its heap shrinks only from the end, where something small mostly
-lives on. After a load of mixed bodies that is a quarter of a gateway.
+The C library keeps the memory that a burst of requests has freed, because its heap shrinks only
+from the end, where a small object usually survives. After a mixed load, that can be a quarter of
+the gateway's memory.
 """
 
 from __future__ import annotations
@@ -18,20 +19,23 @@ from typing import Final
 
 from sos.base.telemetry import log
 
-_EVERY_S: Final = 15.0  # it takes a millisecond or two, in which nobody is answered
-_SHORT_EVERY_S: Final = 1.0  # with a collection of cycles it takes some tens
+_EVERY_S: Final = 15.0  # Trimming blocks the event loop for a millisecond or two.
+_SHORT_EVERY_S: Final = 1.0  # With a garbage collection, trimming takes tens of milliseconds.
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class FreeMemory:
-    """Of this process, which is short of memory above ``short_at_bytes``. ``forget`` lets go of what it did not need of late."""
+    """Reports a shortage when this process uses more than ``short_at_bytes``.
+
+    ``forget`` releases pooled buffers that were not needed recently.
+    """
 
     def __init__(self, short_at_bytes: int, forget: Callable[[], None]) -> None:
         self._short_at_bytes = short_at_bytes
         self._forget = forget
-        # It is glibc's: another C library has no such call.
+        # Only glibc has this function.
         self._trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
-        # Kept open: descriptors may be short at the same time.
+        # The file stays open, because descriptors may run out together with memory.
         self._figures = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         self._collected_at = -inf
         self._last_bytes = 0
@@ -40,13 +44,13 @@ class FreeMemory:
         os.close(self._figures)
 
     async def give_back(self) -> None:
-        """For ever; ends by cancellation."""
+        """Trim the heap periodically until cancelled."""
         while True:
             await asyncio.sleep(_EVERY_S)
             self._give_back()
 
     def is_short(self) -> bool:
-        """Whether nothing more should begin. Some microseconds, unless it is."""
+        """Return whether new work should be rejected. This takes microseconds unless it is true."""
         if self._held_bytes() <= self._short_at_bytes:
             return False
         if time.monotonic() - self._collected_at < _SHORT_EVERY_S:
@@ -65,8 +69,11 @@ class FreeMemory:
             self._trim(ctypes.c_size_t(0))
 
     def _held_bytes(self) -> int:
-        """Without pages of files, such as the catalog's: the kernel can take those back (proc_pid_statm(5))."""
-        with suppress(OSError):  # the kernel may lack memory for the answer: the last one stands
+        """Return the resident size without file-backed pages, which the kernel can reclaim.
+
+        See proc_pid_statm(5).
+        """
+        with suppress(OSError):  # If the kernel lacks memory for this read, use the last value.
             _, resident, of_files, *_ = os.pread(self._figures, 128, 0).split()
             self._last_bytes = (int(resident) - int(of_files)) * _PAGE_BYTES
         return self._last_bytes

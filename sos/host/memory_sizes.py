@@ -1,4 +1,7 @@
-"""How much memory a node may take, and what its parts get of it: a small machine says no before it is full."""
+"""Finds a node's memory limit, divides it into budgets, and accounts for reservations.
+
+The budgets let a small machine reject requests before it runs out of memory.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from typing import Final
 from sos.base.errors import QueueFull
 from sos.base.limits import MIB, STREAMED_BYTES_MAX
 
-# Measured at rest: the supervisor with the core, and each gateway.
+# The idle size of the supervisor plus the core, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
 _GROUPS: Final = "/sys/fs/cgroup"
@@ -54,9 +57,10 @@ class MemoryBudget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemorySizes:
-    """Bytes that one gateway may hold: of ``uploads`` on their way in, and of ``answers`` on their way out.
+    """One gateway's budgets in bytes, for ``uploads`` and for responses (``answers``).
 
-    ``short_at``: who holds more in all, for whatever it is, refuses newcomers; the rest is for what is under way.
+    Above a resident size of ``short_at``, the gateway rejects new work. The memory beyond that is
+    for requests in progress.
     """
 
     uploads: int
@@ -65,7 +69,7 @@ class MemorySizes:
 
 
 def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
-    """Half of what is left beside the processes for uploads, a quarter for answers, a quarter for everything else."""
+    """Divide the memory beyond the idle processes: half for uploads, a quarter for responses."""
     rest = max(memory_bytes - _CORE_BYTES - gateways * _GATEWAY_BYTES, 64 * MIB) // gateways
     return MemorySizes(
         uploads=rest // 2,
@@ -75,12 +79,12 @@ def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
 
 
 def gateways_for(memory_bytes: int, cores: int) -> int:
-    """How many gateways a node starts if nobody says: each needs room to work."""
+    """Return the default number of gateways, leaving each enough memory to work."""
     return max(1, min(cores, 4, (memory_bytes - _CORE_BYTES) // (2 * _GATEWAY_BYTES)))
 
 
 def memory_bytes(groups: str = _GROUPS, own_groups: str = "/proc/self/cgroup") -> int:
-    """What this process may take: the machine's memory, or less if one of its control groups says so."""
+    """Return the machine's memory, or the lowest limit of this process's control groups."""
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     try:
         with open(own_groups) as file:
@@ -91,14 +95,15 @@ def memory_bytes(groups: str = _GROUPS, own_groups: str = "/proc/self/cgroup") -
         _, controllers, path = line.split(":", 2)
         if not controllers:
             limits += _limits_up(groups, path, "memory.max")
-            limits += _limits_up(groups, path, "memory.high")  # the kernel throttles above it
+            # The kernel throttles a group above this.
+            limits += _limits_up(groups, path, "memory.high")
         elif "memory" in controllers.split(","):
             limits += _limits_up(f"{groups}/memory", path, "memory.limit_in_bytes")
     return min(limits)
 
 
 def _limits_up(root: str, path: str, name: str) -> list[int]:
-    """The limits of a group and of those above it; a container sees its own group as the root."""
+    """Return the limits of a group and its ancestors. A container sees its group as the root."""
     found = []
     parts = path.strip("/").split("/")
     for count in range(len(parts) + 1):

@@ -1,6 +1,7 @@
-"""What the gateways of one node share: turns, and a few numbers (docs/decisions/0099).
+"""Named locks that all gateways of a node share.
 
-Both lie in a file in memory that the supervisor makes: it needs no room on a disk, and a turn ends with its process.
+They are byte-range locks on an in-memory file that the supervisor creates. They need no disk space,
+and the kernel releases them when their process exits.
 """
 
 from __future__ import annotations
@@ -17,33 +18,38 @@ from typing import Final
 from sos.host.memory_file import new_memory_file
 
 _POLL_S: Final = 0.02
-_FLOCK: Final = struct.Struct("hhqqi4x")  # fcntl(2): type, whence, start, length, pid
+# The struct flock of fcntl(2): type, whence, start, length, pid.
+_FLOCK: Final = struct.Struct("hhqqi4x")
 
 
 def new_memory(gateways: int) -> int:
-    """A descriptor for ``Siblings`` of each of so many gateways. Raises: OSError."""
+    """Create the lock file and return its descriptor. Raises: OSError."""
     return new_memory_file("sos-siblings")
 
 
 class Siblings:
-    """Of gateway ``number``. Without ``memory`` it is the only one."""
+    """One gateway's handle on the locks. Without ``memory``, it locks within the process only."""
 
     def __init__(self, memory: int | None = None) -> None:
         self._ends: dict[bytes, asyncio.Event] = {}
         self._descriptor: int | None = None
         if memory is not None:
-            # Opened anew: locks belong to an open file, and all have inherited the same.
+            # Reopen the file. Locks belong to an open file description, and all gateways inherited
+            # the same one.
             self._descriptor = os.open(f"/proc/self/fd/{memory}", os.O_RDWR | os.O_CLOEXEC)
 
     def close(self) -> None:
-        """As the end of its process would."""
+        """Release this gateway's locks, as the exit of its process would."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
 
     @asynccontextmanager
     async def alone(self, keys: Collection[bytes]) -> AsyncGenerator[None, None]:
-        """Waits until nobody in this node has any of ``keys``; all are taken at once, so no two wait for each other."""
+        """Lock ``keys`` against all tasks and gateways of this node.
+
+        All keys are acquired together, which rules out deadlock.
+        """
         while True:
             if others := [self._ends[key] for key in keys if key in self._ends]:
                 await others[0].wait()
@@ -64,7 +70,7 @@ class Siblings:
             ended.set()
 
     def _lock(self, keys: Collection[bytes], kind: int) -> bool:
-        """A byte for each key, far behind the end of the file. False: a sibling has one of them."""
+        """Lock or unlock one byte per key. Return False if another gateway holds one of them."""
         if self._descriptor is None:
             return True
         for key in keys:

@@ -1,7 +1,8 @@
-"""What a node does by itself with its own blob files: unlink forgotten ones, sweep orphans, empty the quarantine.
+"""Garbage collection of a node's blob files: deleted blobs, orphans and the quarantine.
 
-Both follow from this node's applied catalog alone (design 9, protocols.md 4.4): a forgotten blob is never
-named again, and a blob that is not named and lies below the sweep floor never will be.
+Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
+("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
+(``sweep_floor``) never will be. See docs/internals/blob-lifecycle.md, "Garbage collection".
 """
 
 from __future__ import annotations
@@ -27,16 +28,17 @@ if TYPE_CHECKING:
 
 _PAGE: Final = 1000
 _TURN_S: Final = 1.0
-_SWEEP_PERIODS: Final = 10  # a sweep lists every directory: once in so many raises of the floor
-# So long a copy that was interrupted may wait for the next attempt, at least.
+# A sweep lists every directory, so it runs once per this many advances of the watermark.
+_SWEEP_PERIODS: Final = 10
+# A partial download is kept for at least this long.
 _BEGUN_S: Final = 600.0
-_BAD_S: Final = 600.0  # between two looks at what is in quarantine
+_BAD_S: Final = 600.0  # The interval between cleanups of the quarantine.
 _PINS_S: Final = 60.0
-_INDEX_BYTES: Final = 8  # a blob id starts with the applied index at which its upload began
+_INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
 
 class Upkeep:
-    """Runs in gateway 0 only: two would unlink the same files."""
+    """The garbage collector. Only gateway 0 runs it, as two would unlink the same files."""
 
     def __init__(
         self,
@@ -50,9 +52,10 @@ class Upkeep:
         remove_unread: Callable[[], Awaitable[None]],
         has_only_copy: Callable[[], bool],
     ) -> None:
-        """``remove_unread``: frees the room of catalog copies that nobody fetches any more.
+        """``remove_unread`` deletes catalog snapshots that no member is fetching any more.
 
-        ``has_only_copy``: whether a catalog that was put aside names files which this one does not; then nothing is swept.
+        ``has_only_copy`` returns whether a quarantined catalog references files that the current
+        catalog does not. The sweep is skipped while it does.
         """
         self._has_only_copy = has_only_copy
         self._remove_unread = remove_unread
@@ -63,22 +66,26 @@ class Upkeep:
         self._unlink_delay_s = unlink_delay_s
         self._sweep_s = sweep_period_s * _SWEEP_PERIODS
         self._turn_s = min(_TURN_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
-        self._applied: deque[tuple[float, int]] = deque()  # when which index was seen
+        # Pairs of a time and the applied index seen then.
+        self._applied: deque[tuple[float, int]] = deque()
         self._read_to: ForgottenBlob | None = None
-        self._kept: deque[tuple[float, BlobId]] = deque()  # when a file could not be unlinked
+        # Blobs that could not be unlinked, with the time of the attempt.
+        self._kept: deque[tuple[float, BlobId]] = deque()
         self._swept_floor = 0
         self._sweep_at_s = clock.monotonic()
         self._forget_at_s = clock.monotonic()
         self._tidy_at_s = clock.monotonic()
         self._unpin_at_s = clock.monotonic()
-        self._orphans: deque[tuple[float, BlobId]] = deque()  # when a sweep found them
+        # Orphans, with the time at which a sweep found them.
+        self._orphans: deque[tuple[float, BlobId]] = deque()
         self.unlinked = 0
         self.swept = 0
 
     async def run(self) -> None:
-        """For ever; ends by cancellation."""
+        """Collect garbage until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._repeat(self.sweep))  # of millions of files it takes minutes
+            # The sweep has its own task, because it takes minutes for millions of files.
+            group.create_task(self._repeat(self.sweep))
             await self._repeat(self._tidy)
 
     async def _tidy(self) -> None:
@@ -95,16 +102,21 @@ class Upkeep:
                 await work()
             except (Unavailable, DiskFull) as error:
                 log.warning("upkeep.paused", why=str(error))
-            except OSError as error:  # garbage stays; what is named is not touched here
+            # Garbage stays on the disk, but no referenced blob is affected.
+            except OSError as error:
                 log.error("upkeep.failed", why=str(error))
             except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, deletes must still free space
                 log.error("upkeep.failed", exc_info=True)
 
     async def unlink_forgotten(self) -> None:
-        """Unlink what this node saw forgotten at least ``unlink_delay_s`` ago: readers on their way are done by then."""
+        """Unlink the blobs whose deletion this node applied at least ``unlink_delay_s`` ago.
+
+        The delay lets reads in progress finish or pin the blob.
+        """
         now = self._clock.monotonic()
         index, floor = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
-        if self._read_to is None:  # what was forgotten below the floor, the first sweep takes
+        # The first sweep removes the blobs that were deleted below the watermark.
+        if self._read_to is None:
             self._read_to = ForgottenBlob(index=floor, blob=BlobId(b""))
         if not self._applied or self._applied[-1][1] != index:
             self._applied.append((now, index))
@@ -119,7 +131,7 @@ class Upkeep:
             await self._unlink_up_to(self._applied[0][1])
 
     async def _unlink_up_to(self, index: int) -> None:
-        """The files of all that was forgotten by ``index``, however many: else garbage could come faster than it goes."""
+        """Unlink all blobs deleted up to ``index``. A cap could let garbage outgrow collection."""
         while True:
             page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
             due = [row for row in page if row.index <= index]
@@ -132,20 +144,24 @@ class Upkeep:
                     await self._unlink(row.blob)
 
     async def _unlink(self, blob: BlobId) -> None:
-        """What a reader pins, or what fails, has another turn after another delay: the sweep comes hours later."""
+        """Unlink a blob. A pinned blob or a failure is retried after another delay.
+
+        The next sweep may be hours away.
+        """
         self._kept.append((self._clock.monotonic(), blob))
         if await self._files.drop(blob):
             self._kept.pop()
             self.unlinked += 1
 
     async def forget_begun(self) -> None:
-        """Free the room of copies that nobody goes on with: their blob is gone, or others hold enough of it."""
+        """Delete abandoned partial downloads, except those of blobs that no member holds."""
         now = self._clock.monotonic()
         if now < self._forget_at_s:
             return
         self._forget_at_s = now + _BEGUN_S
         begun = await self._files.begun()
-        # After a barrier: a node without a leader may be all that `sos recover` will have.
+        # The read barrier stops a node without a leader from deleting anything, because that node
+        # may be all that ``sos recover`` has to work with.
         only = await self._access.read(partial(self._unheld, begun)) if begun else set()
         await self._files.forget_begun(but=only)
 
@@ -160,7 +176,7 @@ class Upkeep:
             await self._files.remove_expired_pins()
 
     async def tidy_quarantine(self) -> None:
-        """Free the room of bad copies once a write quorum has good ones, or nothing names their blob any more."""
+        """Delete quarantined files once a write quorum holds the blob, or the blob is deleted."""
         now = self._clock.monotonic()
         if now < self._tidy_at_s:
             return
@@ -169,13 +185,17 @@ class Upkeep:
         for start in range(0, len(bad), _PAGE):
             page = bad[start : start + _PAGE]
             absent = set(await self._files.absent([copy.blob for copy in page]))
-            # After a barrier: rows of yesterday may count copies that were lost since.
+            # Use a read barrier, because stale rows may list replicas that have since been lost.
             needless = await self._access.read(partial(self._needless, page, absent))
             waiting = await self._wait_for_repair(absent)
             await self._files.remove_bad([copy for copy in needless if copy.blob not in waiting])
 
     async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
-        """Those whose new copy fits beside the bad one: only the repair shows that the copies of others are good."""
+        """Return the blobs whose replacement fits on the disk beside the quarantined file.
+
+        Those files are kept, because only a completed repair proves that the other replicas are
+        valid.
+        """
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
         return set(await self._files.repairable(sizes))
@@ -191,7 +211,7 @@ class Upkeep:
                 is_needed = copy.blob[:_INDEX_BYTES] >= limit
             else:
                 holders = staying.intersection(record.holders)
-                if copy.blob in absent:  # the catalog may not have heard of the loss yet
+                if copy.blob in absent:  # The loss may not have reached the catalog yet.
                     holders.discard(state.node)
                 is_needed = len(holders) < state.write_quorum
             if not is_needed:
@@ -199,9 +219,10 @@ class Upkeep:
         return found
 
     async def sweep(self) -> None:
-        """Unlink files below the sweep floor of the applied state that no row names.
+        """Unlink the unreferenced files below the applied GC watermark.
 
-        After the same delay as forgotten ones: an old blob that was forgotten a moment ago is among them.
+        Orphans get the same delay as deleted blobs, because an old blob that was deleted a moment
+        ago also looks like an orphan.
         """
         now = self._clock.monotonic()
         while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:

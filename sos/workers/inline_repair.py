@@ -1,4 +1,4 @@
-"""Small bodies that the start of this node found rotten are put back as soon as the cluster serves (docs/decisions/0112)."""
+"""Restores the inline bodies that the startup check found corrupt, once the cluster is up."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from sos.catalog.integrity import check_markers
 from sos.service.catalog_client import CatalogAccess
 
 _AGAIN_S: Final = 1.0
-# After a power cut the member that has the original may start later than a majority.
+# After a power loss, the member with the intact body may start later than the majority.
 _PASSES_MAX: Final = 30
 
 
 async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
-    """If ``catalog``, the directory, has the mark. What stays rotten while a majority answers is reported as damage."""
+    """Restore corrupt inline bodies if the directory ``catalog`` has the marker file.
+
+    A body that stays corrupt while a majority is reachable is reported as catalog damage.
+    """
     if not await _is_marked(catalog):
         return
     log.error("service.rotten.found")
@@ -32,7 +35,7 @@ async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
 
 
 async def _is_marked(catalog: Path) -> bool:
-    """Asked until there is an answer: with the mark this node is not in sync."""
+    """Check for the marker, retrying on errors, because a marked node is not in sync."""
     while True:
         try:
             return check_markers.has_rotten_bodies(catalog)
@@ -42,7 +45,10 @@ async def _is_marked(catalog: Path) -> bool:
 
 
 async def _pass(access: CatalogAccess) -> BadRow | None:
-    """As ``restore_bodies``, once a majority answers: without one, nobody could heal an empty member either."""
+    """Run ``restore_bodies`` once a majority is reachable.
+
+    Without a majority, reporting damage would not help: an emptied member could not be rebuilt.
+    """
     while True:
         try:
             await access.link.barrier()

@@ -1,7 +1,8 @@
-"""The walk that looks for what lifecycle rules let go; a job of the leader's gateway 0.
+"""Finds the versions and uploads that lifecycle rules expire. Runs in the leader's gateway 0.
 
-It reads this node's own view and only proposes: apply judges each version and upload again (``catalog/rules/lifecycle``).
-So a view that is behind, a second walk beside this one, or one that ends in the middle do no harm.
+The scan reads the local view and only proposes. Apply checks each version and upload again
+(``sos.catalog.rules.lifecycle``), so a stale view, a concurrent scan or an interrupted scan is
+harmless.
 """
 
 from __future__ import annotations
@@ -28,29 +29,30 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogAccess
 
-_ROWS_MAX: Final = 1000  # of one page: about 3 ms
-_JUDGED_MAX: Final = 20_000  # rows of a page times rules: another 5 ms at most
-_REST: Final = 4  # so many times as long as it worked, the walk rests
+_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
+# The limit on rows times rules per page, which takes up to another 5 ms.
+_JUDGED_MAX: Final = 20_000
+_REST: Final = 4  # The scan sleeps this many times as long as it has worked.
 
 
 class _Place(NamedTuple):
-    """Behind which version the next page begins; how that one's key stood there."""
+    """The last version of a page, with the state of its key that the next page needs."""
 
     after: VersionPosition | None = None
     key: str = ""
-    written_ms: int = 0  # of that version: the next older one is noncurrent since then
-    noncurrent: int = 0  # versions of the key, up to that one
+    written_ms: int = 0  # The next older version has been noncurrent since this time.
+    noncurrent: int = 0  # The key's noncurrent versions so far.
 
 
 class _Found(NamedTuple):
-    """What one page holds that is due; ``place``: of the next one, None at the end."""
+    """The expired versions of one page, and the next page's position (None at the end)."""
 
     due: list[DueVersion]
     place: _Place | None
 
 
 class ExpiryWalk:
-    """Remembers which buckets were walked for the day: everything falls due at a midnight."""
+    """Scans each bucket once a day, which suffices because everything expires at midnight."""
 
     def __init__(self, access: CatalogAccess, clock: Clock) -> None:
         self._access = access
@@ -58,7 +60,10 @@ class ExpiryWalk:
         self._done: dict[int, tuple[Rules, int]] = {}
 
     async def run(self, now_ms: int) -> dict[str, Any]:
-        """Walk every bucket with rules once, and propose what is due at ``now_ms``. Raises: Unavailable, OutcomeUnknown."""
+        """Scan every bucket that has rules, and propose what has expired at ``now_ms``.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
         today = now_ms // DAY_MS
         done, self._done = self._done, {}
         proposed = 0
@@ -70,12 +75,13 @@ class ExpiryWalk:
                     log.info("expiry.bucket.done", bucket=bucket.name, proposed=count)
                 proposed += count
                 if any(is_due(rule.date_ms, now_ms) for rule in rules):
-                    continue  # what comes now is due at once
+                    # A rule's date has passed, so new objects expire at once. Scan again next time.
+                    continue
             self._done[bucket.bucket_id] = (rules, today)
         return {"proposed": proposed}
 
     async def _walk_versions(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
-        """How many were proposed."""
+        """Propose the expired versions of ``bucket``, and return their number."""
         count = 0
         for prefix in _prefixes(rules):
             place: _Place | None = _Place()
@@ -91,7 +97,7 @@ class ExpiryWalk:
         return count
 
     async def _walk_uploads(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
-        """How many were proposed."""
+        """Propose the expired uploads of ``bucket``, and return their number."""
         count = 0
         after: tuple[str, UploadId | None] | None = ("", None)
         while after is not None:
@@ -110,7 +116,7 @@ class ExpiryWalk:
             log.info("expiry.refused", bucket=command.bucket, why=result.name)
 
     async def _rest(self, started_s: float) -> None:
-        """Requests have the rest of this gateway, and of the log."""
+        """Sleep, to leave most of the gateway's time and log capacity to client requests."""
         await asyncio.sleep((self._clock.monotonic() - started_s) * _REST)
 
 
@@ -122,7 +128,7 @@ def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
 
 
 def _prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
-    """The fewest prefixes that hold all keys that a rule may let go."""
+    """Return the smallest set of prefixes that covers all enabled rules."""
     found: list[str] = []
     for prefix in sorted({rule.prefix or "" for rule in rules if rule.is_enabled}):
         if not found or not prefix.startswith(found[-1]):
@@ -133,7 +139,7 @@ def _prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
 def _find_versions(
     bucket: BucketRecord, rules: Rules, prefix: str, place: _Place, now_ms: int, view: View
 ) -> _Found:
-    """What is due on the next page."""
+    """Return the expired versions on the page after ``place``."""
     page = view.list_versions(
         bucket.bucket_id,
         prefix=prefix,
@@ -164,7 +170,7 @@ def _find_versions(
 def _rule_of_current(
     view: View, bucket: BucketRecord, rules: Rules, entry: ListedObject, now_ms: int
 ) -> int | None:
-    """The place of the first rule that lets the current version go now."""
+    """Return the index of the first rule that expires the current version now."""
     if entry.is_marker and entry.older:
         return None
     expiry_ms = LifecycleRule.marker_expiry_ms if entry.is_marker else LifecycleRule.expiry_ms
@@ -195,7 +201,10 @@ def _rule_of_noncurrent(
 def _first_covering(
     view: View, bucket: BucketRecord, rules: Rules, due: Iterable[int], entry: ListedObject
 ) -> int | None:
-    """Of the places ``due``. Listings do not show tags: only if a rule asks for some is the version itself read, and once."""
+    """Return the first of the rule indexes ``due`` whose filter matches ``entry``.
+
+    Listings omit tags, so the version is read, once, only if a rule filters by tag.
+    """
     record = None
     for at in due:
         rule = rules[at]
@@ -213,7 +222,7 @@ def _find_uploads(
     now_ms: int,
     view: View,
 ) -> tuple[list[DueUpload], tuple[str, UploadId | None] | None]:
-    """The uploads on the next page that are due, and behind which one the page after it begins."""
+    """Return the expired uploads on the next page, and the position of the page after it."""
     if not any(rule.is_enabled and rule.abort_days is not None for rule in rules):
         return [], None
     page = view.list_uploads(

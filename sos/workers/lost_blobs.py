@@ -1,4 +1,4 @@
-"""Blobs of which no member has a good copy, and the objects that name them."""
+"""Tracks the blobs that have no valid replica on any member, and the objects that use them."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogAccess
     from sos.service.peers import MemberAddresses
 
-# What clients call a version, by the cluster's secret (``sos.s3.protocol.version_ids``).
+# Computes a version's S3 id from the cluster secret (``sos.s3.protocol.version_ids``).
 VersionId = Callable[[bytes, VersionNumber], str]
 
-_PAGE: Final = 500  # rows decoded without an await
-_NAMED_MAX: Final = 16  # told in the status; the log has them all
+_PAGE: Final = 500  # Rows decoded between two yields to the event loop.
+_NAMED_MAX: Final = 16  # The status shows this many. The log lists all.
 _LISTED_MAX: Final = 100_000
 
 
 class Damaged:
-    """The list of one node, kept true by ``note``. What nobody can read is found by nobody else: hence the names."""
+    """One node's list of lost blobs, which ``note`` keeps current.
+
+    It also finds the names of the affected objects, as an operator has no other way to find them.
+    """
 
     def __init__(
         self, access: CatalogAccess, members: MemberAddresses, version_id: VersionId
@@ -35,7 +38,8 @@ class Damaged:
         self._members = members
         self._blobs: dict[BlobId, None] = {}
         self._objects: list[str] = []
-        self._named: frozenset[BlobId] = frozenset()  # what ``_objects`` is of
+        # The blobs that ``_objects`` was computed for.
+        self._named: frozenset[BlobId] = frozenset()
 
     def __contains__(self, blob: BlobId) -> bool:
         return blob in self._blobs
@@ -49,11 +53,11 @@ class Damaged:
 
     @property
     def shown(self) -> tuple[list[str], list[str]]:
-        """The first blobs in hex, and the first objects as BUCKET/KEY."""
+        """The first few blob ids in hex, and the first few objects as BUCKET/KEY."""
         return [blob.hex() for blob in self.blobs[:_NAMED_MAX]], self._objects[:_NAMED_MAX]
 
     def note(self, blob: BlobId, record: BlobRecord | None) -> None:
-        """What the catalog says of ``blob`` now; None: nothing names it any more."""
+        """Update the list from the blob's current record. None means that it is unreferenced."""
         if record is None or self._members.has_any(record.holders):
             self._blobs.pop(blob, None)
         elif blob not in self._blobs and len(self._blobs) < _LISTED_MAX:
@@ -61,9 +65,10 @@ class Damaged:
             log.error("scrub.blob.damaged", blob=blob.hex(), bytes=record.size_bytes)
 
     async def find_names(self, *, anew: bool = False) -> None:
-        """Look through all keys, if the list changed: no row leads from a blob to its objects. Raises: Unavailable.
+        """Scan all keys for the objects that use a lost blob, if the list has changed.
 
-        ``anew``: also if it did not; objects that share a blob come and go. Only then the log names again what it has named.
+        The catalog has no index from blobs to objects. ``anew`` forces the scan, since objects that
+        share a blob come and go, and logs every object again. Raises: Unavailable.
         """
         wanted = frozenset(self._blobs)
         if wanted == self._named and not anew:
@@ -79,7 +84,7 @@ class Damaged:
                     partial(_objects, bucket.bucket_id, sought, after)
                 )
                 found += [self._tell(bucket, key, version, told) for key, version in versions]
-                await asyncio.sleep(0)  # requests go first
+                await asyncio.sleep(0)  # Yield to client requests.
         for upload in sorted(uploads):
             if (name := self._access.peek(partial(_unfinished, upload))) is not None:
                 if name not in told:
@@ -88,7 +93,11 @@ class Damaged:
         self._objects, self._named = found, wanted
 
     def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber, told: Set[str]) -> str:
-        """Name it, and log it if that is news. Where keys have versions, neither a new one nor a delete marker lets go of the damaged one."""
+        """Return the object's display name, and log it unless it is in ``told``.
+
+        In a versioned bucket the name includes the version, because neither an overwrite nor a
+        delete marker releases the lost blob.
+        """
         name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
         if bucket.versioning is not Versioning.NEVER:
             secret = self._access.peek(lambda view: view.formation().token_secret)
@@ -99,7 +108,7 @@ class Damaged:
         return name
 
     async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
-        """Whose parts the blobs are: objects in parts name their upload."""
+        """Return the uploads that have a part in ``wanted``. Multipart objects reference them."""
         found: set[UploadId] = set()
         after: bytes | None = b""
         while after is not None:
@@ -116,7 +125,7 @@ def _objects(
 
 
 def _unfinished(upload: UploadId, view: View) -> str | None:
-    """What a person needs to abort it; None: it is an object by now."""
+    """Return the name that an operator needs to abort ``upload``, or None if it is complete."""
     record = view.upload(upload)
     if record is None:
         return None

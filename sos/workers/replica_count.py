@@ -1,4 +1,4 @@
-"""Counts blobs that too few of some nodes hold, for `sos status`: a job of the leader's core."""
+"""Counts under-replicated blobs for ``sos status``. The leader's core requests this job."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
 
 _Found = TypeVar("_Found")
-_ROWS: Final = 256  # at a time: a gateway answers nobody for the millisecond that they take
-# Between two of these: a tenth of one core, and a million blobs within a minute.
+_ROWS: Final = 256  # Rows per page. A page blocks the gateway for about a millisecond.
+# The pause between pages. The job uses a tenth of a core and reads a million blobs a minute.
 _PAUSE_S: Final = 0.01
 
 
 class Catalog(Protocol):
-    """What is needed of ``sos.service.catalog_client.CatalogAccess``."""
+    """The part of the catalog client that this job needs."""
 
     def peek(self, query: Callable[[View], _Found], /) -> _Found: ...
 
@@ -31,10 +31,15 @@ async def count_copies(
     quorum: int,
     is_compared: bool,
 ) -> dict[str, Any]:
-    """``at_risk``: blobs on fewer than ``quorum`` of ``staying``; ``unreachable``: on none of ``nodes``.
+    """Count the blobs in each state.
 
-    Of the unreachable ones, ``lost``: on none of ``away`` either; ``held``: how many each of ``away`` has.
-    ``is_compared``: all of ``nodes`` were, so what one of them lacks stands in its owed list, and only those are read.
+    - ``at_risk``: held by fewer than ``quorum`` of ``staying``.
+    - ``unreachable``: held by none of ``nodes``.
+    - ``lost``: unreachable, and held by none of ``away`` either.
+    - ``held``: for each of ``away``, how many unreachable blobs it holds.
+
+    ``is_compared`` means that all ``nodes`` have had an inventory comparison. Their lists of
+    missing replicas are then exact, and only those lists are read.
     """
     at_risk = unreachable = lost = 0
     held = dict.fromkeys(away, 0)
@@ -64,7 +69,7 @@ def _rows_after(after: bytes) -> Callable[[View], list[BlobRecord]]:
 
 
 async def _owed(catalog: Catalog, nodes: Sequence[NodeId]) -> AsyncIterator[BlobRecord]:
-    """Each blob that one of ``nodes`` owes, once: from the list of the first of them that lacks it."""
+    """Yield each blob that any of ``nodes`` lacks, once, from the first such node's list."""
     for node in nodes:
         after = b""
         while True:
@@ -81,7 +86,7 @@ async def _owed(catalog: Catalog, nodes: Sequence[NodeId]) -> AsyncIterator[Blob
 def _owed_after(
     node: NodeId, after: bytes
 ) -> Callable[[View], tuple[list[BlobRecord], bytes | None]]:
-    """Records of a page of what ``node`` owes, and where the next page begins; None: there is none."""
+    """Return a query for a page of the blobs that ``node`` lacks, and the next position or None."""
 
     def query(view: View) -> tuple[list[BlobRecord], bytes | None]:
         owed = view.owed(node, after, _ROWS)

@@ -1,9 +1,12 @@
-"""Copies gained late or lost: told to the catalog by the member that has, or had, them (protocols.md 4.1).
+"""Reports late and lost replicas to the catalog. Each member reports only its own replicas.
 
-A member that finished a blob after the write had its quorum is told so by the gateway that carried the
-write, and reports its own copy; a notice that gets lost costs time only, for that member owes the blob until it
-reports it. A lost copy is told until the catalog knows: as long as it is counted, nobody makes it again. What a
-gateway takes with it when it dies is found by the comparison that follows its end (``cluster/schedulers/resync``).
+When a member finishes a replica after the write had its quorum, the writing gateway notifies that
+member, which then reports it. A lost notice only costs time, because the replica stays listed as
+missing until resync finds it.
+
+A lost replica is reported until the report commits, because resync does not replace a replica that
+is still listed. If a gateway dies with unsent reports, the inventory comparison that follows finds
+them. See docs/internals/blob-lifecycle.md, "Replica reports".
 """
 
 from __future__ import annotations
@@ -33,21 +36,22 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
 
 ROUTE: Final = "/stored"
-# The report counts only once the command that names the blob is committed: it follows the late answer.
+# A report takes effect only after the command that references the blob has committed, and that
+# command may follow the late replica.
 _PAUSE_S: Final = 0.25
-_IDS_MAX: Final = 4096  # a message of 64 KiB
-_RETRY_S: Final = 1.0  # an attempt takes seconds by itself while there is no leader
-_KEPT_MAX: Final = 200_000  # about 25 MB; beyond that the hourly comparison finds them
+_IDS_MAX: Final = 4096  # This makes a message of 64 KiB.
+_RETRY_S: Final = 1.0  # Without a leader, each attempt itself takes seconds.
+_KEPT_MAX: Final = 200_000  # This is about 25 MB. The hourly inventory comparison finds any excess.
 
 
 class ReportingLink(Protocol):
-    """What is needed of ``sos.link.CoreLink``."""
+    """The part of ``sos.link.CoreLink`` that sends replica reports."""
 
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
 
 
 class HolderNotices:
-    """Gathers late and lost copies of a moment, and sends them on together."""
+    """Collects late and lost replicas briefly, and reports them in batches."""
 
     def __init__(
         self,
@@ -60,7 +64,7 @@ class HolderNotices:
         metrics: Metrics,
         holders_of: Callable[[BlobId], Collection[NodeId]],
     ) -> None:
-        """``holders_of``: as the catalog has them now; may raise Unavailable."""
+        """``holders_of`` returns a blob's holders from the catalog, and may raise Unavailable."""
         self._holders_of = holders_of
         self._link = link
         self._self_id = self_id
@@ -71,14 +75,15 @@ class HolderNotices:
             "sos_replicas_lost",
             "Replicas of this node that a read, the scrub or a comparison found bad or missing.",
         )
-        self._late: dict[NodeId, list[BlobId]] = {}  # of other members
-        self._own: dict[BlobId, bool] = {}  # blob -> whether it is here; the newest word counts
-        self._told: dict[BlobId, bool] = {}  # the same, of the report under way
+        self._late: dict[NodeId, list[BlobId]] = {}  # Late replicas of other members.
+        # Whether each local replica is present. The latest event wins.
+        self._own: dict[BlobId, bool] = {}
+        self._told: dict[BlobId, bool] = {}  # The same, for the report in flight.
         self._is_failing = False
         self._task: asyncio.Task[None] | None = None
 
     def late(self, blob: BlobId, node: NodeId) -> None:
-        """``node`` made ``blob`` durable after the write had its quorum."""
+        """Record that ``node`` stored ``blob`` after the write had its quorum."""
         if node == self._self_id:
             self._keep(blob, True)
         else:
@@ -86,8 +91,9 @@ class HolderNotices:
         self._schedule()
 
     def lost(self, blob: BlobId) -> None:
-        """This node has no good copy of ``blob`` any more."""
-        with suppress(Unavailable):  # each read of it tells this again
+        """Record that this node no longer has a valid replica of ``blob``."""
+        # Every read of the blob calls this, so count the loss only once.
+        with suppress(Unavailable):
             was_here = self._own.get(blob, self._told.get(blob, True))
             if was_here and self._self_id in self._holders_of(blob):
                 self._losses.add()
@@ -95,7 +101,7 @@ class HolderNotices:
         self._schedule()
 
     def missed(self, blob: BlobId) -> None:
-        """A comparison found this node without its copy of ``blob``, and it is here again."""
+        """Count a listed replica that an inventory comparison found missing and resync replaced."""
         self._losses.add()
         log.warning("resync.replica.was_lost", blob=blob.hex())
 
@@ -106,16 +112,16 @@ class HolderNotices:
         self._own[blob] = is_here
 
     def serve(self, server: PeerServer) -> None:
-        """Take the notices of other members on the blob port."""
+        """Accept notices from other members on the blob port."""
         server.add_route("POST", ROUTE, self._stored)
 
     @property
     def sending(self) -> asyncio.Task[None] | None:
-        """Under way with what was gathered, or None."""
+        """The task that is sending reports, or None."""
         return self._task
 
     async def close(self) -> None:
-        """Forget what was not sent yet: the end of a gateway makes the leader compare this member in full."""
+        """Discard unsent reports. The leader runs a full comparison after a gateway exits."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -137,7 +143,7 @@ class HolderNotices:
             self._task = None
 
     async def _report(self, own: dict[BlobId, bool]) -> None:
-        """Tell the catalog; what was not committed waits for the next round, unless there is newer word by then."""
+        """Report local replicas. Failed entries are retried unless a newer event replaces them."""
         try:
             gained, lost = await self._look(own)
             for start in range(0, max(len(gained), len(lost)), _IDS_MAX):
@@ -154,9 +160,9 @@ class HolderNotices:
             self._is_failing = False
 
     async def _look(self, own: dict[BlobId, bool]) -> tuple[list[BlobId], list[BlobId]]:
-        """Which copies are here now, and which are not: other gateways of this node put bad ones away, or make them again.
+        """Split ``own`` into present and absent replicas, by the current state of the disk.
 
-        Raises: Unavailable.
+        Other gateways of this node may have quarantined or replaced a file. Raises: Unavailable.
         """
         gone = set(await self._files.absent([blob for blob, is_here in own.items() if is_here]))
         gained: list[BlobId] = []
@@ -176,7 +182,7 @@ class HolderNotices:
                 log.info("service.holders.untold", peer=address.node, reason=str(error))
 
     async def _stored(self, exchange: PeerExchange) -> None:
-        """Another member saw this node finish these blobs: report those that are here."""
+        """Handle a notice of late replicas on this node, and report those that are present."""
         received = await receive_ids(exchange, _IDS_MAX)
         if received is None:
             return

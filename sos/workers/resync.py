@@ -1,7 +1,8 @@
-"""A returning member gets every blob it misses: the leader's gateway compares and asks, the member pulls (``puller``).
+"""The leader's side of resync: finds the replicas that a member lacks and asks it to pull them.
 
-The full comparison of the catalog's blob ids with the member's inventory is the truth; the list of owed replicas in the
-catalog only saves time.
+``resync_pull`` is the member's side. A full comparison of the catalog's blob ids with the member's
+inventory is authoritative. The catalog's list of missing ("owed") replicas is only a shortcut. See
+docs/internals/blob-lifecycle.md, "Resync".
 """
 
 from __future__ import annotations
@@ -29,26 +30,28 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogAccess
     from sos.service.peers import MemberAddresses
 
-_PAGE: Final = 4096  # ids a page: 64 KiB on the wire
+_PAGE: Final = 4096  # Ids per inventory page, which makes 64 KiB on the wire.
 _SIGN_OF_LIFE_ROWS: Final = 4096
 _COMPARISON_BYTES: Final = 8
-# After each page of rows: half of the time of the leader's gateway is its clients'.
+# The pause after each page of rows leaves half of the gateway's time to clients.
 _REST_S: Final = 0.001
-# Asked for at a time: the next one is there when the last blobs of one are slow.
+# Batches in flight. The second keeps the member busy while the first waits for its last blobs.
 _BATCHES_MAX: Final = 2
-# Of owed blobs that no member holds and that were tried before, so many are tried again; all by the full comparison.
+# How many blobs without any holder are retried per pass. A full comparison retries all of them.
 _AGAIN_MAX: Final = 32
-_REMEMBERED_MAX: Final = 100_000  # of them, for each member
+_REMEMBERED_MAX: Final = 100_000  # How many such blobs are remembered per member.
 
 Report = Callable[[dict[str, Any]], None]
 
 
 @dataclass(slots=True)
 class _Progress:
-    """What the core is told while a resync runs.
+    """The progress that a running resync reports to the core.
 
-    ``blobs_missing`` and ``bytes_missing``: of the first ``rows_seen`` of ``rows`` that are looked through, whose
-    blobs have ``row_bytes_seen`` of ``row_bytes``. ``owed``: blobs and bytes that are known to be missing, while rows are left.
+    ``rows_seen`` of ``rows`` have been examined, and their blobs make up ``row_bytes_seen`` of
+    ``row_bytes``. ``blobs_missing`` and ``bytes_missing`` count the missing replicas among them.
+    ``owed`` is the number and size of the replicas known to be missing, and is a lower bound while
+    rows remain.
     """
 
     report: Report
@@ -64,9 +67,10 @@ class _Progress:
     failed: int = 0
 
     def values(self) -> dict[str, Any]:
-        """The totals are estimates until all rows were seen: the rest lacks as much as the part before it.
+        """Return the figures. Totals are extrapolated until all rows have been examined.
 
-        Or all that is owed, if that is more: what a member missed while it was away lies in the last rows.
+        ``owed`` is used if it is larger, because the blobs that a member missed while it was down
+        are in the last rows.
         """
         rest = max(1.0, self.rows / max(1, self.rows_seen))
         rest_bytes = max(1.0, self.row_bytes / max(1, self.row_bytes_seen))
@@ -79,7 +83,7 @@ class _Progress:
         }
 
     def saw(self, size_bytes: int, *, is_missing: bool) -> None:
-        """One more row. Millions of which none is missing take minutes: an empty report says that the job lives."""
+        """Count one row. An occasional empty report shows that a long comparison is alive."""
         self.rows_seen += 1
         if self.rows_seen % _SIGN_OF_LIFE_ROWS == 0:
             self.report({})
@@ -89,14 +93,17 @@ class _Progress:
             self.bytes_missing += size_bytes
 
     def forget(self, size_bytes: int) -> None:
-        """A missing blob was deleted meanwhile. That is no progress: a member that stores nothing would seem to get on."""
+        """Remove a deleted blob from the totals.
+
+        It must not count as done, or a member that stores nothing would appear to make progress.
+        """
         self.blobs_missing -= 1
         self.bytes_missing -= size_bytes
 
     def count(self, sizes: dict[BlobId, int], outcomes: list[Pulled], more_bytes: int) -> None:
-        """Take outcomes off ``sizes``, which holds what was asked for and not answered yet.
+        """Count ``outcomes`` and remove them from ``sizes``, the blobs still awaiting a result.
 
-        ``more_bytes``: by how much the begun blobs have grown; they count until their outcome does.
+        ``more_bytes`` is the change in the size of the downloads in progress.
         """
         self.bytes_done += more_bytes
         for pulled in outcomes:
@@ -113,15 +120,19 @@ class _Progress:
 
 
 class _Unheld:
-    """Owed blobs that no member holds, in one pass: bad copies may make a good one, but thousands in vain would keep all else waiting."""
+    """Limits the retries, in one pass, of missing blobs that no member holds.
+
+    Quarantined replicas may allow a rebuild, but thousands of futile attempts would delay all other
+    blobs.
+    """
 
     def __init__(self, tried_before: Set[BlobId]) -> None:
         self.tried: set[BlobId] = set()
-        self.again: list[BlobId] = []  # of those that were tried before
+        self.again: list[BlobId] = []  # Blobs that this pass retries.
         self._tried_before = tried_before
 
     def is_due(self, blob: BlobId) -> bool:
-        """Asked once for each."""
+        """Return whether to request ``blob`` in this pass. Call this once per blob."""
         if len(self.tried) < _REMEMBERED_MAX:
             self.tried.add(blob)
         if blob not in self._tried_before:
@@ -133,7 +144,7 @@ class _Unheld:
 
 
 class Resync:
-    """Jobs of the leader's core: bring one member up to what the catalog names."""
+    """Runs the leader's resync jobs. Each job gives one member all referenced blobs."""
 
     def __init__(
         self,
@@ -153,19 +164,23 @@ class Resync:
         self._puller = puller
         self._self_id = self_id
         self._ids = ids
-        # Of each member's last whole pass through its owed list.
+        # The blobs without a holder that each member's last complete pass has seen.
         self._unheld: dict[NodeId, Set[BlobId]] = {}
 
     async def run(self, node: NodeId, *, full: bool, report: Report) -> dict[str, Any]:
-        """Compare in full, or go through the owed list. When it returns, this node's catalog shows what is missing.
+        """Resync ``node``, by a full comparison or from its list of missing replicas.
 
-        ``failed`` among the values: how many blobs no holder could give. Raises: Unavailable: the member did not
-        answer for every blob, and nothing is known of the rest; or no barrier was possible.
+        On return, the local catalog shows what is still missing. The result's ``failed`` counts the
+        blobs that no holder could supply.
+
+        Raises: Unavailable if the read barrier fails, or if the member did not return a result for
+        every blob. The state of the remaining blobs is then unknown.
         """
         found = self._members.of(frozenset((node,)))
         if not found:
             raise Unavailable(f"{node} is no member")
-        # After a barrier: a leader that is behind would miss blobs that the member is listed for, and lost.
+        # Use a read barrier. A stale view would overlook blobs that the member is listed for but
+        # has lost.
         copies, counters, last = await self._access.read(
             lambda view: (view.member_copies(node), view.counters(), view.last_blob())
         )
@@ -185,14 +200,18 @@ class Resync:
                     asking.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error
-        # What the member reported is answered before it is visible, and the core acts on what it sees.
+        # The member's reports are acknowledged before they are visible here, and the core acts on
+        # the visible state.
         await self._access.read(lambda _: None)
         if not full:
             self._remember(node, unheld)
         return progress.values()
 
     def _remember(self, node: NodeId, unheld: _Unheld) -> None:
-        """Where one was made at a later attempt, what hindered it has passed: all the others are due again."""
+        """Remember the blobs without a holder.
+
+        If a retry has succeeded, the obstacle is gone, and all other blobs are retried too.
+        """
         holders = self._access.peek(lambda view: [view.holders(blob) for blob in unheld.again])
         known = self._members.of(frozenset(self._unheld))
         self._unheld = {one.node: self._unheld[one.node] for one in known}
@@ -227,7 +246,7 @@ class Resync:
             async for piece, _ in body:
                 yield parse_outcomes(piece)
 
-    # --- what is missing --------------------------------------------------------------------------
+    # --- finding missing replicas -----------------------------------------------------------------
     async def _owed(
         self, node: NodeId, progress: _Progress, unheld: _Unheld
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
@@ -246,16 +265,16 @@ class Resync:
             await asyncio.sleep(_REST_S)
 
     def _owed_page(self, node: NodeId, after: bytes, view: View) -> list[tuple[OwedBlob, bool]]:
-        """Each with whether some member is listed with a good copy."""
+        """Return a page of missing replicas, each with whether any member holds the blob."""
         page = view.owed(node, after, ROWS)
         return [(owed, self._members.has_any(view.holders(owed.blob))) for owed in page]
 
     async def _compare(
         self, member: PeerAddress, last: bytes, progress: _Progress
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
-        """Blobs up to ``last`` that the catalog names and the member lacks, or has without being listed as a holder.
+        """Yield the blobs up to ``last`` that the member lacks, or has without being listed.
 
-        Newer ones are in no inventory of this moment; which of them it misses, its owed list says.
+        Newer blobs may be absent from the inventory. The list of missing replicas covers them.
         """
         present = self._inventory(member)
         current = await anext(present, None)
@@ -264,7 +283,8 @@ class Resync:
             page = self._access.peek(_named_page(after, last))
             for record in page:
                 while current is not None and current < record.blob:
-                    current = await anext(present, None)  # not named: the sweep's business
+                    # Garbage collection handles unreferenced files.
+                    current = await anext(present, None)
                 is_missing = current != record.blob or member.node not in record.holders
                 progress.saw(record.size_bytes, is_missing=is_missing)
                 if is_missing:
@@ -284,7 +304,7 @@ class Resync:
             else:
                 page = await self._peers.inventory(member, after, _PAGE, comparison=comparison)
             for blob in page:
-                if after is not None and blob <= after:  # a merge with it could go on for ever
+                if after is not None and blob <= after:  # The merge might otherwise never end.
                     raise Unavailable(f"the inventory of {member.node} does not ascend")
                 after = blob
                 yield blob
@@ -295,7 +315,7 @@ class Resync:
 async def _batches(
     missing: AsyncGenerator[tuple[BlobId, int], None],
 ) -> AsyncGenerator[dict[BlobId, int], None]:
-    """Blobs with their sizes, as many as are asked for in one message."""
+    """Group blobs, with their sizes, into the batches that one request carries."""
     batch: dict[BlobId, int] = {}
     batch_bytes = 0
     async with aclosing(missing):

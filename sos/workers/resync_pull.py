@@ -1,7 +1,7 @@
-"""The member's side of a resync: it brings the blobs that the leader names to its disk, and reports them itself.
+"""The member's side of resync: pulls the blobs that the leader lists, and reports the results.
 
-What it could not get it reports too: after a full comparison the owed list is exact (protocols.md 4.1). A copy that is here
-is never pulled again, with or without its name, and a large one goes on where it stopped (docs/decisions/0056).
+Failures are reported too, so the list of missing replicas is exact after a full comparison. Data
+that is already on the disk is not pulled again, and a large blob resumes where it stopped.
 """
 
 from __future__ import annotations
@@ -47,42 +47,43 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
 
 ROUTE: Final = "/pull"
-# Of the catalog at a time: a gateway answers nobody for the millisecond they take.
+# Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256
-_PROGRESS_S: Final = 1.0  # a large blob takes longer than a person, or a peer, waits for news
-# Outcomes share a report: each costs every member two syncs, and reads wait for it (docs/decisions/0054).
+_PROGRESS_S: Final = 1.0  # A large blob takes longer than an operator or a peer waits for progress.
+# Results within this time share a report. Each report costs every member two fsyncs and delays
+# reads.
 _GATHER_S: Final = 0.1
 
 
 class ReportingLink(Protocol):
-    """What is needed of ``sos.link.CoreLink``."""
+    """The part of ``sos.link.CoreLink`` that sends replica reports."""
 
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
 
 
 class Pulled(NamedTuple):
-    """What became of one blob, as the catalog knows it by now. One that was forgotten counts as here."""
+    """The committed result for one blob. A deleted blob counts as present."""
 
     blob: BlobId
     is_here: bool
 
 
 class Outcomes(NamedTuple):
-    """What became certain since the last word; and how much has come of the blobs that are not yet."""
+    """The results since the last page, and the bytes received of unfinished blobs."""
 
     pulled: list[Pulled]
     begun_bytes: int = 0
 
 
 class _Named(NamedTuple):
-    """A blob in files, and who is listed for it."""
+    """A blob that is stored as a file, with its listed holders."""
 
     record: BlobRecord
     holders: frozenset[NodeId]
 
 
 class _Group(NamedTuple):
-    """Blobs for one worker; with ``sources`` they are asked for together, of one of these."""
+    """The blobs for one worker. With ``sources``, they are requested as one batch."""
 
     sources: tuple[PeerAddress, ...]
     blobs: list[_Named]
@@ -90,7 +91,10 @@ class _Group(NamedTuple):
 
 @dataclass(slots=True)
 class _Pulling:
-    """What the workers of one request share. ``begun``: bytes that came, of blobs whose outcome is not told yet."""
+    """The state shared by the workers of one request.
+
+    ``begun`` holds the bytes received for each blob whose result is not reported yet.
+    """
 
     queue: Iterator[_Group]
     done: list[Pulled] = field(default_factory=list)
@@ -110,7 +114,7 @@ class _Pulling:
 
 
 class Puller:
-    """Brings named blobs to this disk and reports them. Serves other gateways on the blob port."""
+    """Pulls referenced blobs to the local disk and reports them to the catalog."""
 
     def __init__(
         self,
@@ -126,7 +130,7 @@ class Puller:
         self_id: NodeId,
         on_missed: Callable[[BlobId], None],
     ) -> None:
-        """``on_missed``: a copy came of a blob that the catalog counted here already."""
+        """``on_missed`` is called after pulling a replica that the catalog already listed here."""
         self._self_id = self_id
         self._on_missed = on_missed
         self._access = access
@@ -145,15 +149,16 @@ class Puller:
         self._slots_of_bundles = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
 
     def serve(self, server: PeerServer) -> None:
-        """Take requests of the leader's gateway on the blob port."""
+        """Accept pull requests from the leader's gateway on the blob port."""
         server.add_route("POST", ROUTE, self._pull_route)
 
     async def pull(self, blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
-        """What became of each of ``blobs``, as it becomes certain; a word each second while it is at work.
+        """Pull ``blobs``, yielding results as they commit and progress at least once a second.
 
-        Ends early when a report was not committed: nothing is known of what was not told. Raises: Unavailable.
+        The iteration ends early if a report fails to commit. The state of the remaining blobs is
+        then unknown. Raises: Unavailable.
         """
-        # After a barrier: whatever the asking leader saw in its catalog is in this one.
+        # The read barrier ensures that this view has everything that the leader saw.
         wanted = await self._access.read(lambda view: _named(view, blobs[:ROWS]))
         for start in range(ROWS, len(blobs), ROWS):
             await asyncio.sleep(0)
@@ -182,7 +187,10 @@ class Puller:
             await asyncio.gather(*workers, return_exceptions=True)
 
     async def _nowhere(self, wanted: Sequence[_Named]) -> frozenset[BlobId]:
-        """Blobs without a holder of which not even a bad copy is left: to find that out one by one takes minutes for thousands."""
+        """Return the blobs without a holder for which no member has even a quarantined file.
+
+        Finding this out blob by blob would take minutes for thousands of blobs.
+        """
         unheld = [record.blob for record, holders in wanted if not self._members.has_any(holders)]
         if len(unheld) <= RESYNC_PARALLEL:
             return frozenset()
@@ -192,10 +200,10 @@ class Puller:
         return nowhere
 
     def _groups(self, wanted: Sequence[_Named]) -> list[_Group]:
-        """What is asked for together: small blobs of the same holders, every other blob alone."""
+        """Batch small blobs that have the same holders. Every other blob is its own group."""
         groups: list[_Group] = []
         open_ones: dict[frozenset[NodeId], _Group] = {}
-        # In the order of their rows: a report of them changes few pages of the catalog, and reads wait for each.
+        # Keep row order, so that each report changes few catalog pages; reads wait for its commit.
         for record, holders in wanted:
             is_small = record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES
             group = open_ones.get(holders) if is_small else None
@@ -224,7 +232,10 @@ class Puller:
             pulling.changed.set()
 
     async def _without_room(self, group: _Group, pulling: _Pulling) -> None:
-        """Nothing is fetched only to be thrown away; what lies here may still be found sound, and a bad copy be replaced."""
+        """Handle ``group`` on a full disk, without downloading data that cannot be stored.
+
+        Existing files are still verified, and quarantined replicas are still replaced.
+        """
         sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
         left_out = set(await self._files.absent([*sizes])) - {*await self._files.repairable(sizes)}
         for named in group.blobs:
@@ -232,7 +243,7 @@ class Puller:
             pulling.add(Pulled(named.record.blob, is_here))
 
     async def _together(self, group: _Group) -> frozenset[BlobId]:
-        """Those of ``group`` that came in one bundle; the others must be pulled one by one."""
+        """Pull ``group`` as one batch, and return the blobs that arrived."""
         if not group.sources or len(group.blobs) == 1:
             return frozenset()
         async with self._slots_of_bundles:
@@ -246,7 +257,7 @@ class Puller:
         return copied
 
     async def _one(self, named: _Named, pulling: _Pulling) -> bool:
-        """Whether a sound copy of the blob is here now, or none is needed any more."""
+        """Pull one blob. Return whether a valid replica is now present or no longer needed."""
         record, holders = named
 
         def came(size_bytes: int) -> None:
@@ -281,18 +292,21 @@ class Puller:
                 self._on_missed(record.blob)
 
     async def _tell(self, finished: list[Pulled]) -> list[Pulled] | None:
-        """Report to the catalog what is true of ``finished`` now; None when that was not committed."""
+        """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
-        # Forgotten meanwhile: whoever unlinks forgotten blobs may have passed before the file was here.
+        # Garbage collection may have handled a deleted blob before its file arrived, so drop the
+        # file here.
         named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
         for blob in gained:
             if blob not in named:
                 await self._files.drop(blob)
-        # While earlier reports waited for a leader, a read may have found a new copy bad, and told that before.
+        # While earlier reports waited for a leader, a read may have quarantined a new replica and
+        # reported the loss.
         gone = set(await self._files.absent([blob for blob in gained if blob in named]))
         told = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
         lost = [blob for blob, is_here in told if not is_here]
-        # Without room it fails for the same ones each time, and entries would take the rest of it.
+        # On a full disk the same blobs fail every time, and repeated log entries would use up the
+        # remaining space.
         if lost and not self._files.has_room():
             node = self._access.link.state.node
             lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
@@ -337,16 +351,17 @@ async def _wait(changed: asyncio.Event, seconds: float) -> None:
 
 
 def _living(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
-    """Those that still work; what ended one of the others rises."""
+    """Return the workers that are still running, and re-raise the error of any that failed."""
     for worker in workers:
         if worker.done():
             worker.result()
     return [worker for worker in workers if not worker.done()]
 
 
-# --- the answer on the wire: 16 bytes of id and one of outcome, for each blob -----------------------
+# --- wire format: for each blob, 16 bytes of id and one byte of result ----------------------------
 _OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
-# At the end an id that no blob has: this, then ``begun_bytes``. An older leader skips what it did not ask for.
+# Each page ends with a pseudo id: this prefix followed by ``begun_bytes``. An older leader ignores
+# ids that it did not request.
 _BEGUN: Final = b"\xff" * 8
 
 
@@ -361,7 +376,7 @@ async def as_pieces(
 
 
 def parse_outcomes(data: bytes | memoryview) -> Outcomes:
-    """Raises: Unavailable for what is no list of outcomes."""
+    """Decode one page of results. Raises: Unavailable if it is malformed."""
     if len(data) % _OUTCOME_BYTES:
         raise Unavailable("the member answered something else")
     data = bytes(data)

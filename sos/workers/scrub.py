@@ -1,11 +1,13 @@
-"""Re-reads every replica that the catalog counts here, puts bad ones away, and sees that they are made again. Then
-every record of the catalog: small bodies lie there, and a rotten one is put back from another member. Other damage
-there ends the node, which comes back and is healed.
+"""Scrub: periodically re-reads all local replicas and catalog records to find corruption.
 
-A bad or missing copy is reported lost, as a read that meets it does; then it is owed, and resync brings it back
-from a good holder. Two ways: at a configured pace, for ever; and one pass as fast as the disk gives (`sos scrub
---now`). A blob whose last copy was lost is *damaged*: an error to readers, listed until somebody overwrites or
-deletes what names it.
+A corrupt or missing replica is reported as lost, and resync replaces it. A corrupt inline body is
+restored from another member. Any other catalog damage stops the node, which is rebuilt after its
+restart. A blob with no valid replica left fails reads, and is listed as damaged until its objects
+are overwritten or deleted.
+
+There are two jobs: a rate-limited ("paced") one that repeats forever, and a manual pass at full
+speed (``sos scrub --now``). ``scrub_scan`` reads, ``scrub_repair`` handles the findings, and
+``scrub_progress`` keeps the figures.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ Report = Callable[[dict[str, Any]], None]
 
 
 class Scrub:
-    """The scrub of one node; gateway 0 runs it."""
+    """Runs the scrub jobs of a node, in gateway 0."""
 
     def __init__(
         self,
@@ -73,9 +75,9 @@ class Scrub:
         start_s: float = SCRUB_START_S,
         repair_s_max: float = SCRUB_REPAIR_S_MAX,
     ) -> None:
-        """``on_lost``: told of each copy that is gone; reports it until the catalog knows. ``pull``: as ``Puller.pull``.
+        """``on_lost`` reports a lost replica to the catalog, and ``pull`` is ``Puller.pull``.
 
-        ``scan_catalog``: adds up all records of one moment, as ``sos.catalog.integrity.scan.scan_running``.
+        ``scan_catalog`` verifies the checksum over all records in one consistent view.
         """
         self._access = access
         self._clock = clock
@@ -106,7 +108,7 @@ class Scrub:
         )
 
     async def run_paced(self, report: Report) -> dict[str, Any]:
-        """For ever; ends by cancellation."""
+        """Run rate-limited passes until cancelled."""
         watch = asyncio.get_running_loop().create_task(self._watch(report))
         try:
             await asyncio.sleep(self._start_s)
@@ -122,7 +124,10 @@ class Scrub:
             await asyncio.gather(watch, return_exceptions=True)
 
     async def run_now(self, report: Report) -> dict[str, Any]:
-        """One pass as fast as the disk gives; waits until its finds are made again. Raises: Unavailable, or what else failed first."""
+        """Run one pass at full speed, then wait for the repair of what it found.
+
+        Raises: Unavailable, or the first other error.
+        """
         self._progress.no_manual_pass.clear()
         self._progress.manual = position = Position()
         self._progress.start("now")
@@ -149,7 +154,9 @@ class Scrub:
         return self._progress.values(repairer.lost_blobs, unrepaired=len(repairer.unrepaired))
 
     async def _catch_up(self) -> None:
-        """After a start the catalog may lack the last acknowledged writes, and so their blobs. Raises: Unavailable."""
+        """Wait for a read barrier, as a restarted node may lack recent writes. Raises:
+        Unavailable.
+        """
         for _ in range(_BARRIER_ATTEMPTS - 1):
             with suppress(Unavailable):
                 return await self._access.read(lambda _: None)
@@ -157,13 +164,14 @@ class Scrub:
         return await self._access.read(lambda _: None)
 
     async def _wait_until_due(self) -> None:
-        """Until the next paced pass is due."""
+        """Wait until the next paced pass is due."""
         while True:
             await self._progress.no_manual_pass.wait()
             if self._progress.last_pass_ms is None or self._progress.position != Position():
                 return
             passed_s = (self._clock.wall_ms() - self._progress.last_pass_ms) / 1000
-            if not 0 <= passed_s < SCRUB_PERIOD_S:  # also when the clock went back
+            # A pass is also due if the clock went backwards.
+            if not 0 <= passed_s < SCRUB_PERIOD_S:
                 return
             await asyncio.sleep(min(SCRUB_PERIOD_S - passed_s, _RETRY_S))
 
@@ -177,18 +185,21 @@ class Scrub:
                 self._progress.mode = "resting"
         if (
             position is self._progress.position
-        ):  # else a pass that was asked for made this one needless
+        ):  # Otherwise a manual pass has superseded this one.
             self._progress.finish_pass(position)
 
     async def _watch(self, report: Report) -> None:
-        """Tell now and then; a blob that nobody holds is owed by every member, so the owed list shows it."""
+        """Periodically check on repairs and lost blobs, and report the figures.
+
+        A blob that no member holds is missing on every member, so the local list shows it.
+        """
         named_at = self._clock.monotonic()
         while True:
             try:
                 await self._repairer.scan_missing()
                 if self._progress.manual is None:
                     await self._repairer.refresh()
-                # Not for each page: it looks through every key.
+                # Finding names scans every key, so it does not run for each page.
                 if (
                     self._repairer.has_scanned_missing
                     or self._clock.monotonic() - named_at >= _NAMES_S

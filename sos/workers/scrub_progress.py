@@ -43,7 +43,7 @@ class ScrubProgress:
         self._saved_at = clock.monotonic()
 
     def values(self, lost: Damaged, *, unrepaired: int) -> dict[str, Any]:
-        """What `sos scrub` and the status show: plain values."""
+        """Return the figures that ``sos scrub`` and the status show."""
         position = self.manual or self.position
         total = max(self.bytes_total(), position.bytes_total, position.bytes_done)
         rate = self._rate(position)
@@ -57,7 +57,7 @@ class ScrubProgress:
             "last_bytes": self._last.bytes_done,
             "last_bytes_s": self._last_bytes_s,
             "last_found": self._last.found,
-            # A paced pass may take days.
+            # Include the running paced pass, which may take days.
             "last_unreadable": max(self._last.unreadable, self.position.unreadable),
             "blobs_done": position.blobs_done,
             "bytes_done": position.bytes_done,
@@ -109,12 +109,12 @@ class ScrubProgress:
         return self._access.peek(query)
 
     def _phase(self, position: Position) -> str:
-        if self.mode == "now" and self.manual is None:  # waits for repairs
+        if self.mode == "now" and self.manual is None:  # The manual pass is waiting for repairs.
             return "nothing"
         return "catalog" if position.is_in_catalog else "blobs"
 
     def _rate(self, position: Position) -> int | None:
-        """Bytes a second of the running pass since it began here."""
+        """Return the bytes per second of the running pass since it started in this process."""
         since, bytes_before = self._rate_from
         elapsed = self._clock.monotonic() - since
         if self.mode == "resting" or elapsed <= 0:

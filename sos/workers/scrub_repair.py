@@ -77,13 +77,13 @@ class ScrubRepairer:
         return not self._missing_after
 
     async def report_bad(self, checked: Checked) -> bool:
-        """Put a bad copy away and report it; False when it turns out that nothing is lost."""
+        """Quarantine a bad replica and report it. Return False if nothing is newly lost."""
         expected = checked.expected
         blob = expected.blob_id
         record = self._record(blob)
         self.lost_blobs.note(blob, record)
         if record is None or self._self_id not in record.holders or blob in self.unrepaired:
-            return False  # forgotten meanwhile, or found by a read that reported it
+            return False  # The blob was deleted, or the loss has already been reported.
         hit("scrub.found")
         if not await self._quarantine(checked):
             return False
@@ -95,7 +95,11 @@ class ScrubRepairer:
         return True
 
     async def pull_unheld(self, page: Sequence[BlobRecord]) -> None:
-        """A new member owes older blobs only once it was compared, and may have copies of them that it has not reported."""
+        """Try to pull the blobs in ``page`` that have no listed holder.
+
+        A new member lists older blobs as missing only after its inventory comparison, and may have
+        unreported replicas of them.
+        """
         unheld = [
             record.blob
             for record in page
@@ -106,13 +110,15 @@ class ScrubRepairer:
             self.lost_blobs.note(blob, self._record(blob))
 
     async def wait_repaired(self, known: Set[BlobId]) -> None:
-        """Until every find is made again, forgotten, or damaged everywhere (``known``: before this pass), or none is any more.
+        """Wait until each bad replica is replaced, deleted or lost everywhere, or progress stops.
 
-        Each blob counts as progress once when it has a good copy somewhere, and once when it has one here: so this ends.
+        ``known`` holds the blobs that were lost before this pass. A blob counts as progress at most
+        twice, on gaining a replica anywhere and on gaining one here, so the wait ends.
         """
-        # The leader has each tried ever more seldom: a person may have put a file back since.
+        # The leader retries lost blobs with back-off, and an operator may have restored a file.
         await self._pull_blobs(self.lost_blobs.blobs)
-        repairable_at = self._clock.monotonic()  # when some find had a good copy last
+        # The last time that an unrepaired blob had a valid replica somewhere.
+        repairable_at = self._clock.monotonic()
         end = repairable_at + self._repair_s_max
         recovered: set[BlobId] = set()
         damaged, open_min = set(self.lost_blobs.blobs), len(self.unrepaired)
@@ -137,10 +143,10 @@ class ScrubRepairer:
             await asyncio.sleep(REPAIR_POLL_S)
 
     async def refresh(self) -> None:
-        """Look what became of each find, and of what had no copy left."""
+        """Update the state of each unrepaired replica and each lost blob."""
         for number, blob in enumerate({*self.unrepaired, *self.lost_blobs.blobs}, start=1):
             if number % PAGE_ROWS == 0:
-                await asyncio.sleep(0)  # requests go first
+                await asyncio.sleep(0)  # Yield to client requests.
             record = self._record(blob)
             self.lost_blobs.note(blob, record)
             expected = self.unrepaired.get(blob)
@@ -153,7 +159,10 @@ class ScrubRepairer:
                 await self._recheck_listed(checked)
 
     async def scan_missing(self) -> None:
-        """The next page, and further ones while they have news: after a start the count is whole at once."""
+        """Check the next page of this node's missing replicas for lost blobs.
+
+        The scan continues while it finds new ones, so the count is complete soon after a restart.
+        """
         while True:
             before = len(self.lost_blobs)
             page = self._access.peek(_missing_page(self._self_id, self._missing_after))
@@ -162,22 +171,23 @@ class ScrubRepairer:
             self._missing_after = page[-1].blob if len(page) == PAGE_ROWS else b""
             if not self._missing_after or len(self.lost_blobs) <= before:
                 return
-            await asyncio.sleep(0)  # requests go first
+            await asyncio.sleep(0)  # Yield to client requests.
 
     async def _quarantine(self, checked: Checked) -> bool:
-        """Whether no file has the name of this damaged or missing copy now."""
+        """Quarantine a corrupt replica, and return whether the blob's file is now absent."""
         expected = checked.expected
         if checked.state is State.DAMAGED and await self._files.quarantine(
             expected.blob_id, size_bytes=expected.size_bytes, crc64=expected.crc64
         ):
             return True
-        return not await self._files.exists(expected.blob_id)  # a read may have been first
+        # A read may have quarantined it first.
+        return not await self._files.exists(expected.blob_id)
 
     def _record(self, blob: BlobId) -> BlobRecord | None:
         return self._access.peek(lambda view: view.blob_file(blob))
 
     async def _pull_blobs(self, blobs: Sequence[BlobId]) -> None:
-        """As a resync does; then the catalog shows what became of them."""
+        """Pull ``blobs`` as resync does, and wait until the catalog shows the results."""
         loop, begun_bytes = asyncio.get_running_loop(), 0
         with suppress(Unavailable, TimeoutError):
             async with asyncio.timeout(self._repair_s_max) as timeout:
@@ -188,18 +198,25 @@ class ScrubRepairer:
                             if page.pulled or page.begun_bytes != begun_bytes:
                                 timeout.reschedule(loop.time() + self._repair_s_max)
                             begun_bytes = page.begun_bytes
-                    await self._access.read(lambda _: None)  # a report is answered before it shows
+                    # A report is acknowledged before it is visible.
+                    await self._access.read(lambda _: None)
 
     def _rebuild_s(self, tried: Set[BlobId]) -> float:
-        """How long a resync may take to put the open finds together from bad copies; nobody asks again for ``tried``."""
+        """Return the time allowed for rebuilding unrepaired blobs from quarantined replicas.
+
+        Blobs in ``tried`` are excluded, because resync does not retry them now.
+        """
         sizes = [one.size_bytes for blob, one in self.unrepaired.items() if blob not in tried]
         return _REBUILD_START_S + sum(sizes) / _REBUILD_BYTES_S if sizes else 0.0
 
     async def _recheck_listed(self, checked: Checked) -> None:
-        """A find that the catalog counts: made again, or its loss is not committed yet, or the new copy is bad as well."""
+        """Handle an unrepaired replica that the catalog lists on this node.
+
+        Either it has been replaced, its loss is not committed yet, or its replacement is bad too.
+        """
         blob = checked.expected.blob_id
         if checked.state is State.SOUND:
-            if self.unrepaired.pop(blob, None) is not None:  # two tasks look
+            if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
                 self._progress.repaired += 1
                 log.info("scrub.replica.repaired", blob=blob.hex())
         elif checked.state is not State.UNREADABLE and await self._quarantine(checked):

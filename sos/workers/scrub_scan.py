@@ -56,9 +56,10 @@ class ScrubScanner:
         self._seldom = Seldom(clock)
 
     async def scan(self, position: Position, bucket: TokenBucket | None) -> None:
-        """Every replica counted here, by id, then every record; from ``position`` on.
+        """Verify the local replicas in id order and then the catalog records, from ``position``.
 
-        Blobs that are named meanwhile wait for the next pass: clients may write faster than this reads.
+        ``bucket`` is None for a manual pass. Blobs written meanwhile wait for the next pass,
+        because clients may write faster than scrub reads.
         """
         last = await self._query(position, lambda view: view.last_blob())
         position.bytes_total = self._progress.bytes_total()
@@ -67,7 +68,7 @@ class ScrubScanner:
                 if not await self._check_records(position, bucket):
                     return
                 continue
-            await asyncio.sleep(0)  # requests go first, also where nothing is here to read
+            await asyncio.sleep(0)  # Yield to client requests, even if no replica is read.
             page = await self._query(position, _blob_page(position.after))
             page = [record for record in page if record.blob <= last]
             local = [_expected(record) for record in page if self._self_id in record.holders]
@@ -80,9 +81,12 @@ class ScrubScanner:
             position.after = b"" if position.is_in_catalog else page[-1].blob
 
     async def verify_catalog_checksum(self) -> None:
-        """Finds a page of another time, whose records are all sound. Raises: Unavailable; if for damage, the core was told.
+        """Detect a stale page whose records are individually valid.
 
-        Not in the paced pass: the catalog grows by all that is written meanwhile, and never shrinks.
+        The paced pass skips this, because the long read transaction makes the catalog file grow by
+        everything written meanwhile, and the file never shrinks.
+
+        Raises: Unavailable. Any damage has then been reported to the core.
         """
         try:
             await self._scan_catalog()
@@ -90,7 +94,9 @@ class ScrubScanner:
             raise self._access.damaged(error) from error
 
     async def _may_continue(self, position: Position, bucket: TokenBucket | None) -> bool:
-        """For a paced pass: wait while one that was asked for runs; that one made it needless."""
+        """Return whether the pass continues. A paced pass waits for a manual one, then may be
+        obsolete.
+        """
         if bucket is None:
             return True
         await self._progress.no_manual_pass.wait()
@@ -101,26 +107,31 @@ class ScrubScanner:
         return True
 
     async def _check_records(self, position: Position, bucket: TokenBucket | None) -> bool:
-        """Some records of the catalog; False behind the last. Raises: Unavailable: damaged, the core was told."""
+        """Verify one page of catalog records. Return False after the last page.
+
+        Raises: Unavailable. Any damage has then been reported to the core.
+        """
         last, size_bytes = await self._query(
             position, lambda view: view.check_rows(position.after, PAGE_ROWS)
         )
         if bucket is not None:
             await bucket.take(size_bytes)
         else:
-            await asyncio.sleep(0)  # requests go first
+            await asyncio.sleep(0)  # Yield to client requests.
         position.after = b"" if last is None else await self._within_table(position, last)
         return last is not None
 
     async def _within_table(self, position: Position, key: bytes) -> bytes:
-        """Where the walk goes on after ``key``: rows that came after it entered their table wait for the next pass."""
+        """Return the position after ``key``, skipping rows added since the scan entered its
+        table.
+        """
         table = key[: keys.PREFIX_BYTES]
         if not position.table_end.startswith(table):
             position.table_end = await self._query(position, lambda view: view.last_key_of(table))
         return key if key < position.table_end else keys.behind(table)
 
     async def _query(self, position: Position, query: Callable[[View], T]) -> T:
-        """``query`` of rows among or beside which a small body may have rotted. Raises: Unavailable."""
+        """Run ``query``, restoring and counting any corrupt inline body. Raises: Unavailable."""
 
         def count() -> None:
             position.found += 1
@@ -141,7 +152,7 @@ class ScrubScanner:
                 await bucket.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
                 checked = await self._checker.check(group)
             await self._record_results(checked, position)
-            position.after = group[-1].blob_id  # a page of large ones takes hours
+            position.after = group[-1].blob_id  # A page of large blobs can take hours.
 
     async def _read_fast(self, local: Sequence[Expected], position: Position) -> None:
         queue = groups(local)
@@ -158,11 +169,12 @@ class ScrubScanner:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(SCRUB_PARALLEL):
                     tasks.create_task(work())
-        except ExceptionGroup as errors:  # not ``except*``: Python 3.11.2 wraps what that raises
+        # Python 3.11.2 would wrap an error raised from ``except*``.
+        except ExceptionGroup as errors:
             raise first_error(errors) from errors
 
     async def _check_in_slices(self, expected: Expected, bucket: TokenBucket | None) -> Checked:
-        """A large replica: nothing may hold a disk for seconds."""
+        """Verify a large replica in slices, so that it never occupies the disk for seconds."""
         if bucket is not None:
             await bucket.take(SLICE_BYTES)
         try:

@@ -1,4 +1,4 @@
-"""How far a scrub is, and the file that remembers it over restarts of a gateway."""
+"""The position of a scrub pass, and the file that preserves it across restarts."""
 
 from __future__ import annotations
 
@@ -12,27 +12,28 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import NodeId
 
-_VERSION: Final = 1  # of a file that has none, too
+_VERSION: Final = 1  # A file without a version field also has this version.
 
 
 @dataclass(slots=True, kw_only=True)
 class Position:
-    """How far a pass is."""
+    """The position and counters of one pass."""
 
-    is_in_catalog: bool = False  # behind all blobs: ``after`` is a database key
+    is_in_catalog: bool = False  # If true, all blobs are done and ``after`` is a database key.
     after: bytes = b""
-    # Of the table that ``after`` is in, when the pass came there; not remembered.
+    # The last key of the current table when the pass entered it. Not persisted.
     table_end: bytes = b""
     blobs_done: int = 0
     bytes_done: int = 0
-    # When the pass began or went on: what it finds lost is owed, and leaves the catalog's figure. Not remembered.
+    # The total when the pass started or resumed. The catalog's total shrinks as the pass reports
+    # losses. Not persisted.
     bytes_total: int = field(default=0, compare=False)
     found: int = 0
-    unreadable: int = 0  # replicas that are there, and of whose bytes nothing is known
+    unreadable: int = 0  # Replicas that exist but could not be read.
 
 
 class Remembered(NamedTuple):
-    """The paced pass; and of the last whole one its end in ms, and how many replicas it could not read."""
+    """The paced pass's position, and the end time and unreadable count of the last full pass."""
 
     position: Position
     last_pass_ms: int | None = None
@@ -40,15 +41,15 @@ class Remembered(NamedTuple):
 
 
 class ScrubMemory:
-    """Where the paced pass was, over restarts: a hint beside the blobs, written in place and never synced."""
+    """Persists the paced pass's position. The file is only a hint, so it is never synced."""
 
     def __init__(self, path: Path, node: NodeId) -> None:
-        """``node``: one that came back as another incarnation had damage, and reads everything anew."""
+        """A new incarnation of ``node`` ignores the file: it had damage, and must reread all."""
         self._path = path
         self._node = node
 
     def load(self) -> Remembered:
-        """A fresh start for a file that is torn, absent or newer."""
+        """Load the saved state. A torn, missing or newer file gives a fresh start."""
         try:
             document = json.loads(self._path.read_text())
             if document.get("version", _VERSION) > _VERSION:
@@ -82,5 +83,5 @@ class ScrubMemory:
             "last_pass_ms": last_pass_ms,
             "last_unreadable": last_unreadable,
         }
-        with suppress(OSError):  # a full disk: the pass begins again after a restart
+        with suppress(OSError):  # On a full disk, the pass starts over after a restart.
             self._path.write_text(json.dumps(document))

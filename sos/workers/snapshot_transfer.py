@@ -1,7 +1,7 @@
-"""Copies of the catalog for a member whose log no longer reaches back far enough: served, and fetched.
+"""Serves and fetches catalog snapshots, for a member that is too far behind to use the log.
 
-A gateway makes a consistent copy from its own read-only environment and serves it by range on the blob port,
-every piece under a checksum; the fetching side resumes where it was after a lost connection.
+A gateway writes a consistent snapshot from its read-only environment and serves it on the blob
+port, with a checksum on every piece. The fetching side resumes after a lost connection.
 """
 
 from __future__ import annotations
@@ -42,26 +42,29 @@ if TYPE_CHECKING:
     from sos.workers.resync import Report
 
 ROUTE: Final = "/snapshot/"
-SERVED: Final = "outgoing"  # below DATA/catalog
+SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
-_COPY_S_MAX: Final = 600.0  # a copy of 100 GiB at 200 MiB/s
-_ATTEMPTS_MAX: Final = 8  # in a row that bring nothing: a copy over a thin link takes hours
+_COPY_S_MAX: Final = 600.0  # Enough to write a snapshot of 100 GiB at 200 MiB/s.
+# Consecutive attempts without progress. A transfer over a slow link can take hours.
+_ATTEMPTS_MAX: Final = 8
 _PAUSE_S: Final = 0.5
-_GIVEN_UP_S: Final = 60.0  # a copy that was not read for so long goes when another one is wanted
-_SIZE_KEPT_S: Final = 300.0  # of a copy that found no room; deletes may have made it smaller since
+# A snapshot unread for this long is deleted when another one is requested.
+_GIVEN_UP_S: Final = 60.0
+# How long the size of a snapshot that did not fit is remembered. Deletes may shrink the catalog.
+_SIZE_KEPT_S: Final = 300.0
 
 
 class _NoRoom(Unavailable):
-    """For a copy, on this node's disk."""
+    """The local disk has no space for a snapshot."""
 
 
 class SnapshotServer:
-    """Makes a copy at the first request for a token, and serves ranges of it.
+    """Writes a snapshot on the first request for a token, and serves ranges of it.
 
-    Every gateway of a node serves: the next request of a fetch may reach another one, so all that is known of a
-    copy is its file. The name says for whom it is (a member that begins anew no longer wants its last one), the
-    file's time when it was last asked for.
+    The next request of a fetch may reach another gateway of this node, so the file holds all state.
+    Its name identifies the member, whose new fetch replaces its previous snapshot. Its modification
+    time is the time of the last read.
     """
 
     def __init__(
@@ -76,9 +79,10 @@ class SnapshotServer:
         restore_bodies: Callable[[], Awaitable[object]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
-        """``floor_bytes``: what a copy leaves free; below it a node takes no log entries (``sos.host.disk_sizes``).
+        """A snapshot must leave ``floor_bytes`` free, below which a node accepts no log entries.
 
-        ``restore_bodies``: as that of ``CatalogAccess``. ``on_fatal``: ends the process after an I/O error.
+        ``restore_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal`` stops
+        the process after an I/O error.
         """
         self._restore_bodies = restore_bodies
         self._served: set[NodeId] = set()
@@ -91,15 +95,15 @@ class SnapshotServer:
         self._siblings = siblings
 
     def serve(self, server: PeerServer) -> None:
-        """Take requests on the blob port."""
+        """Accept snapshot requests on the blob port."""
         server.add_route("GET", ROUTE, self._get)
 
     def remove_leftovers(self) -> None:
-        """At the start of the node's first gateway: fetches of an earlier life begin afresh."""
+        """Delete the snapshots from before a restart. Gateway 0 calls this at startup."""
         empty_directory(self._directory)
 
     async def remove_unread(self) -> None:
-        """Now and then: the room of copies that nobody asked for again."""
+        """Delete the snapshots that have not been read for a long time. Called periodically."""
         await asyncio.to_thread(self._remove_old, SNAPSHOT_KEPT_S)
 
     async def _get(self, exchange: PeerExchange) -> None:
@@ -109,7 +113,8 @@ class SnapshotServer:
             await exchange.answer(Status.BAD_REQUEST, "not a token and an offset")
             return
         path = self._directory / f"{exchange.sender}.{token}"
-        async with self._siblings.alone((b"copy of the catalog",)):  # each counts on the free room
+        # Write one snapshot at a time per node, because each relies on the free space it measured.
+        async with self._siblings.alone((b"copy of the catalog",)):
             if not path.exists():
                 if int(offset) > 0:
                     await exchange.answer(Status.NOT_HERE)
@@ -127,7 +132,7 @@ class SnapshotServer:
             await exchange.answer_body(pieces, size_bytes=size_bytes)
         finally:
             os.close(descriptor)
-        # Read to its end: the room is free for the next. In a thread: unlinking 5 GiB took 846 ms.
+        # The transfer is complete, so free the space. Unlinking several GiB can take a second.
         await asyncio.to_thread(_unlink, path)
 
     def _touch(self, descriptor: int) -> None:
@@ -136,15 +141,15 @@ class SnapshotServer:
 
     async def _pieces(self, descriptor: int, offset: int) -> AsyncIterator[tuple[bytes, int]]:
         while piece := await asyncio.to_thread(os.pread, descriptor, BLOCK_BYTES, offset):
-            self._touch(descriptor)  # a large one takes longer than an unread one is kept
+            self._touch(descriptor)  # A long transfer must not make the snapshot look abandoned.
             await self._throttle(len(piece))
             yield piece, crc64nvme(piece)
             offset += len(piece)
 
     async def _make(self, path: Path, member: NodeId) -> None:
-        """Raises: Unavailable."""
+        """Write a snapshot for ``member`` to ``path``. Raises: Unavailable."""
         self._make_room(member)
-        if member in self._served:  # perhaps it found the last copy damaged
+        if member in self._served:  # The member may have found the last snapshot corrupt.
             self._served.remove(member)
             await self._restore_bodies()
         self._reader.refresh()
@@ -159,7 +164,8 @@ class SnapshotServer:
             part.rename(path)
             hit("snapshot.after_rename")
             self._served.add(member)
-        except (LmdbError, OSError) as error:  # no room; or a newer fetch of this member removed it
+        # The disk is full, or a newer fetch by the same member deleted the file.
+        except (LmdbError, OSError) as error:
             _stop_for_disk(error, part, self._on_fatal)
             _unlink(part)
             log.warning("snapshot.copy.failed", member=member, why=str(error))
@@ -169,17 +175,20 @@ class SnapshotServer:
             raise
 
     def _make_room(self, member: NodeId) -> None:
-        """Remove copies that nobody reads any more. Raises: Unavailable when too many are left."""
-        self._directory.mkdir(mode=0o700, exist_ok=True)  # a person may have made room
+        """Delete abandoned snapshots. Raises: Unavailable if too many remain."""
+        # An operator may have deleted the directory.
+        self._directory.mkdir(mode=0o700, exist_ok=True)
         self._remove_old(_GIVEN_UP_S)
-        name, _, _ = member.partition("@")  # it may have been wiped in its last fetch
+        # The member may have a new incarnation since its last fetch.
+        name, _, _ = member.partition("@")
         for path in self._directory.glob(f"{name}@*"):
             _unlink(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:
             raise Unavailable("too many copies of the catalog are being served")
 
     def _remove_old(self, unread_s: float) -> None:
-        # File times are wall times, and a clock may be set either way: at worst a copy is made twice.
+        # File times follow the wall clock, which can jump either way. At worst a snapshot is
+        # written twice.
         now_s = self._clock.wall_ms() / 1000
         for path in self._directory.glob("*"):
             with suppress(FileNotFoundError):
@@ -188,7 +197,7 @@ class SnapshotServer:
 
 
 class SnapshotFetcher:
-    """Jobs of a lagging core: bring a copy of a peer's catalog to this disk."""
+    """Downloads a peer's catalog snapshot for a local core that has fallen behind."""
 
     def __init__(
         self,
@@ -201,7 +210,10 @@ class SnapshotFetcher:
         verify: Callable[[Path], Awaitable[None]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
-        """``floor_bytes``, ``on_fatal``: as above. ``verify``: reads the whole copy, as ``verify_in_child`` does. Raises: Unavailable."""
+        """``floor_bytes`` and ``on_fatal`` are described at ``SnapshotServer``.
+
+        ``verify`` checks the whole snapshot, as ``verify_in_child`` does, and raises Unavailable.
+        """
         self._floor_bytes = floor_bytes
         self._verify = verify
         self._directory = directory / INCOMING
@@ -209,22 +221,24 @@ class SnapshotFetcher:
         self._peers = peers
         self._ids = ids
         self._on_fatal = on_fatal
-        self._too_large: tuple[float, int] | None = None  # when a copy found no room, and its bytes
+        # The time and size of the last snapshot that did not fit.
+        self._too_large: tuple[float, int] | None = None
 
     async def fetch(self, node: NodeId, report: Report = lambda _: None) -> dict[str, Any]:
-        """``{"path": file}``: a whole, durable, verified copy; the core removes or installs it.
+        """Fetch a durable, verified snapshot from ``node``, and return ``{"path": file}``.
 
-        ``report`` is told ``bytes_done`` and ``bytes_total`` from the peer's answer on. Raises: Unavailable.
+        The core installs or deletes the file. ``report`` receives ``bytes_done`` and
+        ``bytes_total``. Raises: Unavailable.
         """
         found = self._members.of(frozenset((node,)))
         if not found:
             raise Unavailable(f"{node} is no member")
         await asyncio.to_thread(empty_directory, self._directory)
-        # Before the peer writes its whole catalog once more.
+        # Check the space before making the peer write its whole catalog again.
         at, size_bytes = self._too_large or (0.0, 0)
         is_known = asyncio.get_running_loop().time() - at < _SIZE_KEPT_S
         _check_space(self._directory, self._floor_bytes + (size_bytes if is_known else 0))
-        report({"bytes_done": 0, "bytes_total": 0})  # there is room, for all that is known
+        report({"bytes_done": 0, "bytes_total": 0})  # This signals that the space check passed.
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -272,7 +286,7 @@ class SnapshotFetcher:
                 if attempts == _ATTEMPTS_MAX:
                     raise
                 log.warning("snapshot.fetch.resumed", peer=peer.node, offset=offset, why=str(error))
-            # Each piece was found right; only the end was lost, if anything.
+            # Every piece was verified, so a lost END frame does not matter.
             if offset == size_bytes:
                 return
             await asyncio.sleep(_PAUSE_S)
@@ -280,9 +294,9 @@ class SnapshotFetcher:
 
 
 async def verify_in_child(path: Path) -> None:
-    """Check every record of a copy, and that none is missing: what the peer read from its disk may be damaged.
+    """Verify that all records of a snapshot are present and valid.
 
-    Raises: Unavailable.
+    The peer may have read corrupt data from its own disk. Raises: Unavailable.
     """
     try:
         await scan_copy(path)
@@ -292,15 +306,16 @@ async def verify_in_child(path: Path) -> None:
 
 
 def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalStop], None]) -> None:
-    """Nothing rests on a copy yet, but the disk that failed it has the catalog, too."""
+    """Stop the process on a disk fault, because the same disk also holds the catalog."""
     if isinstance(error, OSError) and is_disk_fault(error):
         on_fatal(FatalStop(f"write of {path} failed: {error.strerror}", exit_code=EXIT_DISK))
 
 
 def _check_space(directory: Path, needed_bytes: int, *, disk: str = OWN_DISK_WORDS) -> None:
-    """Copies must not take the room of journal and catalog; new writes are refused long before.
+    """Raise Unavailable unless ``needed_bytes`` are free.
 
-    Not more than that: a member without a catalog heals nobody's disk, and waits for this one. Raises: Unavailable.
+    A snapshot must leave space for the journal and the catalog. It may use the larger reserve at
+    which client writes are rejected, because a member cannot recover without its snapshot.
     """
     if (lacking := needed_bytes - free_bytes(directory)) > 0:
         raise _NoRoom(
@@ -321,8 +336,11 @@ def _is_offset(text: str) -> bool:
 
 
 def empty_directory(directory: Path) -> None:
-    """Make ``directory``, or remove what a dead process left in it. Raises: OSError, also if its parent was wiped."""
-    with suppress(FileExistsError):  # a file of that name shows below
+    """Create ``directory``, or delete the files that a dead process left in it.
+
+    Raises: OSError, also if the parent directory is missing.
+    """
+    with suppress(FileExistsError):  # If the path is a file, ``iterdir`` raises below.
         directory.mkdir(mode=0o700)
     for path in directory.iterdir():
         _unlink(path)

@@ -1,6 +1,8 @@
-"""Small blobs from one holder in one answer: a request, a thread job and a turn of syncs each would cost more than the bytes.
+"""Transfers many small replicas in one response, for resync.
 
-What a holder cannot give, and what it does not know how to (an older version), is left out: then it is asked for alone.
+For a small blob, a separate request, thread job and fsync would cost more than the data. A blob
+that the holder cannot supply is omitted and then pulled by itself. The same happens if the holder
+runs an older release without this route.
 """
 
 from __future__ import annotations
@@ -38,12 +40,13 @@ from sos.catalog.schema.model import BlobId, NodeId
 
 ROUTE: Final = "/small"
 _LACKING_ROUTE: Final = "/lacking"
-# A piece wakes both gateways, which costs more than the bytes of a blob; clients have a turn after each.
+# Each piece wakes both gateways, which costs more than a small blob's data. Client requests run
+# between pieces.
 _PIECE_BYTES: Final = 512 * KIB
 
 
 class WantedBlob(NamedTuple):
-    """A blob as the catalog describes it."""
+    """A blob's id, size and checksum, as the catalog records them."""
 
     blob_id: BlobId
     size_bytes: int
@@ -51,10 +54,13 @@ class WantedBlob(NamedTuple):
 
 
 class BundleServer:
-    """Gives bundles of this node's replicas. Route ``POST /small``: ids, one after the other.
+    """Serves batches of small local replicas.
 
-    The answer has for each blob that is here its id, then its bytes; who asks knows how many. No piece ends inside a blob.
-    ``POST /lacking`` takes ids, too, and answers with those of which there is no file here, good or bad.
+    ``POST /small`` takes concatenated blob ids. For each blob that is present, the response has its
+    id followed by its data; the caller knows the sizes. No blob spans two pieces.
+
+    ``POST /lacking`` also takes ids, and returns those for which this node has no file at all, not
+    even in quarantine.
     """
 
     def __init__(self, files: BlobFiles, *, throttle: Throttle = unthrottled) -> None:
@@ -80,7 +86,7 @@ class BundleServer:
         found = await self._files.read_small(asked, bytes_max=RESYNC_BUNDLE_BLOB_BYTES)
         given = {blob.blob_id for blob in found}
         for blob_id in asked:
-            # Another holder may be asked next: this is the read that finds it.
+            # The caller may try another holder next, so a bad replica must be detected here.
             if blob_id not in given:
                 await server.look_at(blob_id)
         async with aclosing(self._pieces(found)) as pieces:
@@ -91,7 +97,7 @@ class BundleServer:
             piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
             await self._throttle(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
             yield piece, crc64nvme(piece)
-            # A socket takes the whole bundle, and clients would wait for all of it.
+            # The socket can absorb the whole batch without blocking, so yield to client requests.
             await asyncio.sleep(0)
 
 
@@ -109,7 +115,7 @@ def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
 
 
 def _joined(parts: Sequence[Buffer]) -> memoryview:
-    """As ``b"".join``, in memory that is used again."""
+    """Concatenate ``parts`` into a pooled buffer."""
     joined, position = block_buffer(sum(map(len, parts))), 0
     for part in parts:
         joined[position : position + len(part)] = part
@@ -118,16 +124,16 @@ def _joined(parts: Sequence[Buffer]) -> memoryview:
 
 
 class BundleReader:
-    """Brings bundles to this disk."""
+    """Pulls batches of small replicas to the local disk."""
 
     def __init__(self, files: BlobFiles, peers: PeerClient, *, self_id: NodeId) -> None:
         self._files = files
         self._peers = peers
         self._self_id = self_id
-        self._asked: Counter[NodeId] = Counter()  # bundles under way
+        self._asked: Counter[NodeId] = Counter()  # Batches in flight, by holder.
 
     def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
-        """Those of ``holders`` that may be asked."""
+        """Return the holders that are neither this node nor suspect."""
         return tuple(
             holder
             for holder in holders
@@ -137,7 +143,10 @@ class BundleReader:
     async def nowhere(
         self, members: Sequence[PeerAddress], blob_ids: Sequence[BlobId]
     ) -> frozenset[BlobId]:
-        """Those of which there is no file, good or bad, here or at any of ``members`` that is up; none if one does not say."""
+        """Return the blobs that have no file at all on this node or on any reachable member.
+
+        The result is empty if one of those members fails to respond.
+        """
         left = frozenset(await self._files.without_trace(blob_ids))
         for member in members:
             if left and member.node != self._self_id and not self._peers.is_down(member):
@@ -148,10 +157,12 @@ class BundleReader:
         return left
 
     async def _lacking_at(self, member: PeerAddress, asked: frozenset[BlobId]) -> frozenset[BlobId]:
-        """Raises: Unavailable, Corruption."""
+        """Return the blobs for which ``member`` has no file. Raises: Unavailable, Corruption."""
         question = b"".join(sorted(asked))
         async with (
-            deadline(PEER_DEAD_S),  # nothing is pulled meanwhile, and the leader hears no word
+            # The deadline is short because no pull runs, and the leader sees no progress,
+            # meanwhile.
+            deadline(PEER_DEAD_S),
             self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
             aclosing(answer.body()) as body,
         ):
@@ -169,9 +180,10 @@ class BundleReader:
         *,
         throttle: Throttle = unthrottled,
     ) -> frozenset[BlobId]:
-        """Those of ``wanted`` that were copied from one of ``sources``: each verified, and durable when this returns.
+        """Pull ``wanted`` from one of ``sources``, and return the blobs that were copied.
 
-        What is left out is here already, or begun, or must be asked for alone. ``throttle``: waited for with what is asked for.
+        Each returned blob is verified and durable. Any other blob is already present, partly
+        downloaded, or must be pulled by itself. ``throttle`` is awaited once for the whole request.
 
         Raises: FatalStop.
         """
@@ -182,7 +194,7 @@ class BundleReader:
             if not by_id:
                 return frozenset()
             await throttle(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
-            # One of them may have died since they were chosen.
+            # A source may have failed since it was chosen.
             return await self._copy(self.sources(sources) or sources, by_id)
 
     async def _copy(
@@ -197,7 +209,7 @@ class BundleReader:
             log.info("resync.bundle.broken", peer=source.node, why=str(error))
         finally:
             self._asked[source.node] -= 1
-            # What came need not come again, also if this is cancelled because the leader that asked has died.
+            # Keep what has arrived, even if the pull is cancelled because the leader died.
             stored = await self._store(received)
         return stored
 
@@ -214,7 +226,7 @@ class BundleReader:
     async def _receive(
         self, source: PeerAddress, wanted: dict[BlobId, WantedBlob], received: list[SmallBlob]
     ) -> None:
-        """Raises: Unavailable, Corruption."""
+        """Append each verified blob to ``received``. Raises: Unavailable, Corruption."""
         async with (
             self._peers.call(source, "POST", ROUTE, body=b"".join(wanted)) as answer,
             aclosing(answer.body()) as body,
@@ -225,8 +237,11 @@ class BundleReader:
 
 
 def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[SmallBlob]:
-    """Each compared with the catalog, and taken off ``wanted``. Raises: Corruption."""
-    if not piece:  # such ones could go on for ever
+    """Verify and yield the blobs in ``piece``, removing each from ``wanted``.
+
+    Raises: Corruption.
+    """
+    if not piece:  # A peer could send empty pieces forever.
         raise Corruption("a piece without a blob")
     while piece:
         blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]

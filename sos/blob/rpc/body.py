@@ -1,4 +1,4 @@
-"""The body of a request or an answer on the blob port, as it arrives: the same frames and checks for both ends."""
+"""Reads the body of a request or response on the blob port. Client and server both use it."""
 
 from __future__ import annotations
 
@@ -11,22 +11,26 @@ from sos.blob.rpc.connection import Connection, data_of, deadline
 from sos.blob.rpc.errors import Damaged
 from sos.blob.rpc.messages import Frame, WireError, decode_end
 
-_WHY_BYTES_MAX: Final = 40  # the name of an error
+_WHY_BYTES_MAX: Final = 40  # An ABORT frame carries only the name of an error.
 
 
 class IncomingBody:
-    """Reads the frames of one body to its authentic end."""
+    """Reads the frames of one body, up to its authenticated END frame."""
 
     def __init__(self, connection: Connection, *, expected: bool, voidable: bool) -> None:
-        """``expected``: whether the head announced one. ``voidable``: an answer's, whose sender may find its copy bad."""
+        """``expected`` says whether the head announced a body.
+
+        ``voidable`` is true for a response, whose sender may abort it on finding its replica
+        corrupt.
+        """
         self._connection = connection
         self._voidable = voidable
         self.is_complete = not expected
 
     async def pieces(self) -> AsyncGenerator[tuple[memoryview, int], None]:
-        """Pieces with their CRC64NVME, each found right, to the authentic end.
+        """Yield each verified piece with its CRC64NVME, up to the END frame.
 
-        Raises: WireError, PeerUnreachable (silent or gone), Damaged (the sender declared the body void).
+        Raises: WireError, PeerUnreachable (silent or disconnected), Damaged (the sender aborted).
         """
         size_bytes, crc64 = 0, 0
         while not self.is_complete:
@@ -37,7 +41,7 @@ class IncomingBody:
                     crc64 = combine_crc64nvme(crc64, crc, len(data)) if size_bytes else crc
                     size_bytes += len(data)
                     yield data, crc
-                    del data, payload  # the next piece may be long in coming
+                    del data, payload  # Release the buffer; the next piece may take long to arrive.
                 case Frame.END:
                     end = decode_end(self._connection.open_seal(kind, payload))
                     if end != (size_bytes, crc64):
@@ -51,7 +55,7 @@ class IncomingBody:
                     raise WireError(f"unexpected frame {kind.name}")
 
     async def discard(self, bytes_max: int) -> None:
-        """Read on without a look at the bytes, to the end of the body or of ``bytes_max``.
+        """Skip the rest of the body without verifying it, up to ``bytes_max`` bytes.
 
         Raises: WireError, PeerUnreachable.
         """

@@ -1,4 +1,4 @@
-"""Calls to the blob ports of other members: pooled connections, and a probe for members that went silent."""
+"""The client of other members' blob ports, with connection pooling and health probes."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.resolver import Resolver
 
-SCAN_S_MAX: Final = 120.0  # a peer reads the names of all its blobs
-# Per peer; more concurrent uploads than that open their own each time.
+SCAN_S_MAX: Final = 120.0  # An inventory makes the peer list all of its blob files.
+# The pool size per peer. Calls beyond it open a new connection each time.
 IDLE_CONNECTIONS_MAX: Final = 32
 
-IDLE_S_MAX: Final = 60.0  # what a rare moment of many calls opened is not kept for ever
+IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
 
 
 class PeerAnswer:
-    """The answer to a call: its head, and its body as it arrives."""
+    """A peer's response: the head, and a streamed body."""
 
     def __init__(self, connection: Connection, head: AnswerHead) -> None:
         self._body = IncomingBody(connection, expected=head.has_body, voidable=True)
@@ -54,15 +54,15 @@ class PeerAnswer:
         return self._body.is_complete
 
     def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
-        """Pieces with their CRC64NVME, each found right, to the authentic end.
+        """Yield each verified piece with its CRC64NVME, up to the END frame.
 
-        Raises: Damaged (the peer found its copy bad in mid-body), PeerUnreachable.
+        Raises: Damaged (the peer found its replica corrupt in mid-body), PeerUnreachable.
         """
         return self._body.pieces()
 
 
 class PutStream:
-    """A blob on its way to a peer."""
+    """An upload of one replica to a peer."""
 
     def __init__(self, connection: Connection, blob_id: BlobId) -> None:
         self._connection = connection
@@ -73,21 +73,24 @@ class PutStream:
 
     @property
     def unsent_bytes(self) -> int:
-        """What ``write`` took and the socket has not."""
+        """Bytes that ``write`` accepted and that the socket has not taken yet."""
         return self._connection.unsent_bytes
 
     async def write(self, data: Buffer, crc: int | None = None) -> None:
-        """Send the next piece, at most 1 MiB. Raises: PeerUnreachable, PeerFull, PeerRefused."""
+        """Send the next piece, of at most 1 MiB. Raises: PeerUnreachable, PeerFull, PeerRefused."""
         if crc is None:
             crc = crc64nvme(data)
-        if self._connection.has_frame:  # an answer before the end is a refusal
+        if self._connection.has_frame:  # A response before the end of the body is a rejection.
             await self.commit()
         self._crc64 = combine_crc64nvme(self._crc64, crc, len(data)) if self._size_bytes else crc
         self._size_bytes += len(data)
         await self._connection.write_data(data, crc)
 
     async def commit(self) -> StoredBlob:
-        """End the body and wait until the peer holds it durably. Raises: PeerUnreachable, PeerFull, PeerRefused."""
+        """End the body, and wait until the peer has stored it durably.
+
+        Raises: PeerUnreachable, PeerFull, PeerRefused.
+        """
         self._connection.write_sealed(Frame.END, encode_end(self._size_bytes, self._crc64))
         async with deadline(BLOB_DURABLE_S_MAX):
             head = await _read_answer(self._connection)
@@ -101,7 +104,7 @@ class PutStream:
 
 
 class PeerClient:
-    """All calls of one process to its peers."""
+    """Makes all of a gateway's calls to its peers."""
 
     def __init__(
         self,
@@ -110,31 +113,37 @@ class PeerClient:
         ids: IdSource | None = None,
         belongs: Callable[[NodeId], bool] = lambda _: True,
     ) -> None:
-        """``belongs``: whether a node is still a member or a learner; no other is probed again."""
+        """``belongs`` returns whether a node is still a member or learner.
+
+        Probing stops for any other node.
+        """
         self._identity = identity
         self._belongs = belongs
         self._ids = ids or SystemIds()
-        # The last used is used next; with the moment at which each was given back.
+        # Idle connections with the time of their release. The most recent one is reused first.
         self._idle: dict[NodeId, list[tuple[float, Connection]]] = {}
         self._probes: dict[NodeId, asyncio.Task[None]] = {}
         self._down: set[NodeId] = set()
         self._probed: dict[NodeId, PeerAddress] = {}
-        self._resolvers: dict[str, Resolver] = {}  # by address
+        self._resolvers: dict[str, Resolver] = {}  # Keyed by address.
 
     # --- health -----------------------------------------------------------------------------------
     def is_suspect(self, node: NodeId) -> bool:
-        """Whether ``node`` was late or silent and has not answered a probe since: nobody waits for it."""
+        """Return whether ``node`` was late or silent and has not answered a probe since.
+
+        Writes do not wait for a suspect node.
+        """
         return node in self._probes
 
     def is_down(self, peer: PeerAddress) -> bool:
-        """Whether ``peer`` could not be reached at all: nothing is sent to it either."""
+        """Return whether ``peer`` is unreachable. Writes then skip it entirely."""
         if peer.node not in self._down:
             return False
-        self._probed[peer.node] = peer  # a member that moved never answers where it was
+        self._probed[peer.node] = peer  # Probe the current address, in case the member has moved.
         return True
 
     def suspect(self, peer: PeerAddress, *, down: bool = False) -> None:
-        """``peer`` was late, or cannot be reached; a probe finds out when that is over."""
+        """Mark ``peer`` as late, or with ``down`` as unreachable, until it answers a probe."""
         if down:
             self._down.add(peer.node)
             self._forget_connections(peer.node)
@@ -162,12 +171,12 @@ class PeerClient:
 
     # --- calls ------------------------------------------------------------------------------------
     async def ping(self, peer: PeerAddress) -> None:
-        """Raises: PeerUnreachable, PeerRefused."""
+        """Check that ``peer`` responds. Raises: PeerUnreachable, PeerRefused."""
         async with self.call(peer, "GET", "/ping"):
             pass
 
     async def try_out(self, peer: PeerAddress) -> None:
-        """As ``ping``, of a node that may never become a member: no probe goes on after it."""
+        """Ping a node that may never become a member, without probing it afterwards."""
         try:
             await self.ping(peer)
         finally:
@@ -175,16 +184,20 @@ class PeerClient:
                 self._probes[peer.node].cancel()
 
     async def drop(self, peer: PeerAddress, blob_id: BlobId) -> None:
-        """Have ``peer`` unlink a blob. Raises: PeerRefused (its catalog names it, or a pin), PeerUnreachable."""
+        """Ask ``peer`` to delete a replica.
+
+        Raises: PeerRefused (the blob is referenced or pinned there), PeerUnreachable.
+        """
         async with self.call(peer, "DELETE", f"/blob/{blob_id.hex()}"):
             pass
 
     async def inventory(
         self, peer: PeerAddress, after: BlobId | None, limit: int, *, comparison: str
     ) -> list[BlobId]:
-        """A page of the ids that ``peer`` holds, ascending, none older than the first page of ``comparison``.
+        """Return a page of the ids that ``peer`` holds, in ascending order.
 
-        Raises: PeerUnreachable, PeerRefused.
+        No page comes from a directory scan older than the first request with the same
+        ``comparison`` token. Raises: PeerUnreachable, PeerRefused.
         """
         query = f"after={after.hex()}&" if after is not None else ""
         target = f"/inventory?{query}limit={limit}&comparison={comparison}"
@@ -192,7 +205,10 @@ class PeerClient:
             return split_ids(await _collect(answer))
 
     async def pin(self, peer: PeerAddress, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Have ``peer`` keep these blobs for 30 s; returns those it has. Raises: PeerUnreachable, PeerRefused."""
+        """Pin blobs at ``peer`` for 30 s, and return those that it has.
+
+        Raises: PeerUnreachable, PeerRefused.
+        """
         joined = b"".join(blob_ids)
         async with self.call(peer, "POST", "/pin", body=joined) as answer:
             return split_ids(await _collect(answer))
@@ -208,10 +224,10 @@ class PeerClient:
         is_copy: bool = False,
         any_of: bytes | None = None,
     ) -> AsyncIterator[PeerAnswer]:
-        """The whole blocks of ``blob_id`` that cover ``[start, stop)``, from ``peer``.
+        """Request the whole blocks of ``blob_id`` that cover ``[start, stop)``.
 
-        ``is_copy``: nobody waits for them; the peer's own clients come first. ``any_of``: also from a bad copy, as far as
-        its blocks are sound; the checksum of the whole.
+        ``is_copy`` marks a resync read, which the peer rate-limits. ``any_of`` is the checksum of
+        the whole blob, and allows the peer to serve intact blocks from a quarantined replica.
 
         Raises: NotHere, Damaged, PeerUnreachable, PeerRefused.
         """
@@ -223,7 +239,7 @@ class PeerClient:
 
     @asynccontextmanager
     async def put(self, peer: PeerAddress, blob_id: BlobId) -> AsyncIterator[PutStream]:
-        """Stream a blob to ``peer``; leaving without ``commit`` leaves nothing there.
+        """Stream a replica to ``peer``. Leaving the block without ``commit`` discards it.
 
         Raises: PeerUnreachable, PeerFull, PeerRefused.
         """
@@ -247,9 +263,10 @@ class PeerClient:
         body: Buffer | None = None,
         answer_s_max: float = PEER_DEAD_S,
     ) -> AsyncIterator[PeerAnswer]:
-        """One request; the answer is OK, its body is read by the caller. ``body``: at most 1 MiB.
+        """Send one request with a ``body`` of at most 1 MiB, and yield the successful response.
 
-        Raises: NotHere, Damaged, PeerUnreachable, PeerRefused, PeerFull.
+        The caller reads the response body. Raises: NotHere, Damaged, PeerUnreachable, PeerRefused,
+        PeerFull.
         """
         head = RequestHead(method=method, target=target, has_body=body is not None)
         async with self._lease(peer, head, answer_s_max) as (connection, first):
@@ -265,14 +282,17 @@ class PeerClient:
                 yield answer
             finally:
                 if not answer.is_complete:
-                    connection.abort()  # the caller wants no more of it
+                    connection.abort()  # The caller abandoned the body.
 
     # --- connections ------------------------------------------------------------------------------
     @asynccontextmanager
     async def _lease(
         self, peer: PeerAddress, head: RequestHead, answer_s_max: float
     ) -> AsyncIterator[tuple[Connection, AnswerHead]]:
-        """A connection for one exchange, with the first answer to ``head``. It is kept for the next one if all went well."""
+        """Send ``head``, and yield the connection with the first response.
+
+        The connection returns to the pool if the exchange ends cleanly.
+        """
         try:
             connection, answer = await self._begin(peer, head, answer_s_max)
         except WireError as error:
@@ -282,12 +302,13 @@ class PeerClient:
             yield connection, answer
             is_good = True
         except (NotHere, PeerRefused, PeerFull):
-            is_good = True  # an answer like any other
+            is_good = True  # An error response leaves the connection usable.
             raise
         except WireError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         finally:
-            # An older release waits for a body that it did not accept, and takes the next request for its end.
+            # An older release waits for a body even after rejecting it, and would mistake the next
+            # request for that body.
             if is_good and (answer.status is Status.ACCEPTED or not head.has_body):
                 self._keep(peer.node, connection)
             else:
@@ -296,7 +317,10 @@ class PeerClient:
     async def _begin(
         self, peer: PeerAddress, head: RequestHead, answer_s_max: float
     ) -> tuple[Connection, AnswerHead]:
-        """Send ``head``, on a pooled connection first: its other end may be gone, then on a new one. All requests may be repeated."""
+        """Send ``head`` on a pooled connection, or on a new one if the pooled one is dead.
+
+        All requests are idempotent, so resending is safe.
+        """
         while (pooled := self._pooled(peer.node)) is not None:
             try:
                 return pooled, await _ask(pooled, head, answer_s_max)
@@ -331,7 +355,7 @@ class PeerClient:
         return connection
 
     async def _dial(self, address: str) -> Connection:
-        """At the first of the host's addresses that takes it. Raises: OSError."""
+        """Connect to the first of the host's addresses that accepts. Raises: OSError."""
         if address not in self._resolvers:
             host, _, port = address.rpartition(":")
             self._resolvers[address] = Resolver(host.strip("[]"), int(port))
@@ -368,13 +392,13 @@ class PeerClient:
             connection.abort()
 
     def _forget_closed(self) -> None:
-        """A node that has left is never called again, and the connections that it closed still have their buffers."""
+        """Release the closed connections of removed nodes, which no later call would clean up."""
         for node, idle in tuple(self._idle.items()):
             if not any(connection.is_usable for _, connection in idle):
                 self._forget_connections(node)
 
     async def close(self) -> None:
-        """End probes and close idle connections."""
+        """Stop the probes and close idle connections."""
         probes = tuple(self._probes.values())
         for probe in probes:
             probe.cancel()
@@ -385,7 +409,7 @@ class PeerClient:
 
 
 async def _ask(connection: Connection, head: RequestHead, answer_s_max: float) -> AnswerHead:
-    """The first answer; without one, also when this is cancelled, the connection is closed."""
+    """Send ``head`` and return the first response. Errors and cancellation close the connection."""
     connection.write_sealed(Frame.REQUEST, encode_request(head))
     try:
         async with deadline(answer_s_max):

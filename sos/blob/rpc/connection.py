@@ -1,7 +1,8 @@
-"""One connection of the blob port: frames over TCP, received straight into the buffer they are used from.
+"""A framed TCP connection of the blob port, which receives data without copying it.
 
-A plain framed protocol instead of HTTP: it binds the authentication to the connection and each frame to its place, bodies arrive in
-memory that direct I/O can write from (decision record on the blob port).
+The port uses its own framing instead of HTTP for two reasons. Authentication is bound to the
+connection and to each frame's position in it, and bodies arrive in aligned buffers that direct I/O
+can write from.
 """
 
 from __future__ import annotations
@@ -31,24 +32,27 @@ from sos.blob.store.buffers import aligned_buffer
 
 Buffer = bytes | bytearray | memoryview
 _Result = TypeVar("_Result")
-_CORE_HELLO: Final = b"SOSN"  # how a core begins that dialed here by mistake (sos.raft.handshake)
-# Longer than the hello that it waits for, so it knows that this is no node port. Other strangers hear nothing.
+_CORE_HELLO: Final = b"SOSN"  # The first bytes from a core that dialed this port by mistake.
+# This reply is longer than the hello that the core expects, so the core can tell that it reached
+# the wrong port. Other unauthenticated clients get no reply.
 _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
-# Until the other side proved itself.
+# The receive buffer before authentication.
 _STRANGER_BUFFER_BYTES: Final = FRAME_HEAD.size + HEAD_BYTES_MAX
-# Frames: its hello and its proof. Cutting empty ones costs a second for each MiB.
+# An unauthenticated peer needs only two frames, HELLO and PROOF. Without this limit, parsing a
+# flood of empty frames would cost a second per MiB.
 _UNREAD_OF_STRANGER_MAX: Final = 2
 _BUFFER_BYTES: Final = 32 * KIB
-_RECEIVED_BYTES_MAX: Final = 2 * MIB  # beyond that the socket is not read: TCP slows the sender
+_RECEIVED_BYTES_MAX: Final = 2 * MIB  # Reading pauses above this, and TCP slows the sender.
 _SENDING_BYTES_MAX: Final = 1 * MIB
-_MOVING_BYTES_MIN: Final = 32 * KIB  # a body that gets less far stands still
+_MOVING_BYTES_MIN: Final = 32 * KIB  # A body that advances by less than this counts as stalled.
 _LOOK_S: Final = 1.0
-if sys.platform == "darwin":  # the command line imports this module there
+if sys.platform == "darwin":  # The command line imports this module on macOS.
     _TCP_KEEPIDLE: Final = socket.TCP_KEEPALIVE
 else:
     _TCP_KEEPIDLE: Final = socket.TCP_KEEPIDLE
-# Keepalive (RFC 9293 3.8.4): who only waits for an answer hears nothing of a machine that lost power, even once it is back.
-# A probe every 5 s; a minute without an answer to any ends the connection.
+# TCP keepalive (RFC 9293 section 3.8.4). A side that only waits for a response would otherwise
+# never notice that its peer lost power, even after the peer has rebooted. A probe is sent every 5
+# s, and the connection ends after a minute without a reply.
 _SOCKET_OPTIONS: Final = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     (socket.IPPROTO_TCP, _TCP_KEEPIDLE, 5),
@@ -59,22 +63,25 @@ _SOCKET_OPTIONS: Final = (
 
 
 class Connection(asyncio.BufferedProtocol):
-    """Frames in and out. One reader task and one writer task at a time.
+    """Sends and receives frames. At most one task may read, and one may write, at a time.
 
-    ``seal_out`` and ``seal_in`` are set by the handshake; sealed frames before that are an error of ours.
+    The handshake sets ``seal_out`` and ``seal_in``. Using sealed frames before that is a bug.
     """
 
     def __init__(self, *, takes_uploads: bool = False) -> None:
-        """``takes_uploads``: what arrives counts as their memory. Answers have bounds of their own, and slow readers."""
+        """``takes_uploads`` counts received data against the upload memory budget.
+
+        Responses are not counted, because they have their own budget and may have slow readers.
+        """
         self._takes_uploads = takes_uploads
         self.seal_out: Seal | None = None
         self.seal_in: Seal | None = None
         self._transport: asyncio.Transport | None = None
-        self._closed_early = False  # before there was a transport
+        self._closed_early = False  # Closed before the transport existed.
         self._trusted = False
         self._buffer = memoryview(bytearray(_STRANGER_BUFFER_BYTES))
         self._buffered = 0
-        self._kind = 0  # of the frame whose payload is being received
+        self._kind = 0  # The type of the frame whose payload is being received.
         self._payload: memoryview | None = None
         self._filled = 0
         self._received: deque[tuple[int, memoryview]] = deque()
@@ -132,14 +139,14 @@ class Connection(asyncio.BufferedProtocol):
             self.close()
 
     def _cut_frames(self) -> None:
-        """Cut the frames that the small buffer holds; a long one is received into its own buffer from here on."""
+        """Parse the frames in the receive buffer. A long frame continues in a buffer of its own."""
         position, stop = 0, self._buffered
         while stop - position >= FRAME_HEAD.size:
             kind, length = FRAME_HEAD.unpack_from(self._buffer, position)
             self._check_head(kind, length)
             start = position + FRAME_HEAD.size
             if stop - start < length and start + length > len(self._buffer):
-                # The bytes behind the checksum of DATA go to the disk from here.
+                # The data after the checksum is page-aligned, for direct I/O.
                 payload = aligned_buffer(length, skip=CRC.size, is_held=self._takes_uploads)
                 self._filled = stop - start
                 payload[: self._filled] = self._buffer[start:stop]
@@ -156,7 +163,10 @@ class Connection(asyncio.BufferedProtocol):
         self._buffered = rest
 
     def _check_head(self, kind: int, length: int) -> None:
-        """Before anything is allocated. A stranger gets no further than the frames of the handshake."""
+        """Validate a frame header before allocating anything.
+
+        An unauthenticated peer may send only handshake frames.
+        """
         if kind not in FRAME_KINDS or length > length_max(kind):
             raise WireError("not a frame of the blob protocol")
         if not self._trusted and kind > Frame.REFUSED:
@@ -177,10 +187,10 @@ class Connection(asyncio.BufferedProtocol):
         _wake(self._reader)
         _wake(self._writer)
 
-    # --- used by the two ends ---------------------------------------------------------------------
+    # --- used by client and server ----------------------------------------------------------------
     @property
     def is_usable(self) -> bool:
-        """Nothing went wrong, and nothing unexpected waits to be read."""
+        """Whether the connection is healthy and has no unread frames."""
         return self._lost is None and not self._received and not self.is_closing
 
     @property
@@ -189,18 +199,18 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_closing(self) -> bool:
-        """Whether this side closed it, or it is gone."""
+        """Whether the connection is closed or closing."""
         return self._transport is None or self._transport.is_closing()
 
     @property
     def unsent_bytes(self) -> int:
-        """What was written and the socket has not taken yet."""
+        """Bytes that were written and that the socket has not taken yet."""
         if self._transport is None or self._transport.is_closing():
             return 0
         return self._transport.get_write_buffer_size()
 
     def trust(self, seal_in: Seal, seal_out: Seal) -> None:
-        """The handshake succeeded: requests and bodies may pass from now on."""
+        """Mark the handshake as complete, which allows requests and bodies."""
         self.seal_in, self.seal_out = seal_in, seal_out
         self._trusted = True
         larger = memoryview(bytearray(_BUFFER_BYTES))
@@ -208,7 +218,10 @@ class Connection(asyncio.BufferedProtocol):
         self._buffer = larger
 
     async def read_frame(self) -> tuple[Frame, memoryview]:
-        """The next frame; the caller sets the deadline. Raises: PeerUnreachable when the connection is gone, WireError."""
+        """Return the next frame. The caller sets the deadline.
+
+        Raises: PeerUnreachable if the connection is lost, WireError.
+        """
         while not self._received:
             if self._lost is not None:
                 if isinstance(self._lost, WireError):
@@ -224,11 +237,14 @@ class Connection(asyncio.BufferedProtocol):
         return Frame(kind), payload
 
     async def read_while_moving(self) -> tuple[Frame, memoryview]:
-        """As ``read_frame``, for as long as its bytes come."""
+        """Like ``read_frame``, but time out if the frame stops arriving."""
         return await _while_moving(self.read_frame, lambda: self._filled)
 
     async def read_sealed(self, *expected: Frame) -> tuple[Frame, bytes]:
-        """The next frame, which must be sealed and of an ``expected`` type. Raises: as ``read_frame``."""
+        """Return the next frame, which must be sealed and of an ``expected`` type.
+
+        Raises: as ``read_frame``.
+        """
         kind, payload = await self.read_frame()
         if kind not in expected:
             raise WireError(f"unexpected frame {kind.name}")
@@ -239,7 +255,9 @@ class Connection(asyncio.BufferedProtocol):
         return self.seal_in.unwrap(kind, bytes(payload))
 
     def write_frame(self, kind: Frame, payload: bytes) -> None:
-        """Queue a short frame. Does nothing on a lost connection: the reader learns of it."""
+        """Queue a short frame. On a lost connection this does nothing; the reader gets the
+        error.
+        """
         if not self.is_closing:
             assert self._transport is not None
             self._transport.write(FRAME_HEAD.pack(kind, len(payload)) + payload)
@@ -250,15 +268,15 @@ class Connection(asyncio.BufferedProtocol):
         self.write_frame(kind, self.seal_out.wrap(kind, content))
 
     async def write_data(self, data: Buffer, crc: int) -> None:
-        """Send one piece of a body; waits while the other side does not read. Raises: PeerUnreachable.
+        """Send one piece of a body, waiting while the peer does not read.
 
-        ``data`` must not change until it was sent.
+        ``data`` must not change until it is sent. Raises: PeerUnreachable.
         """
         self.queue_data(data, crc)
         await self.drain()
 
     def queue_data(self, data: Buffer, crc: int) -> None:
-        """As ``write_data``; the caller drains."""
+        """Queue one piece of a body. The caller must drain the connection."""
         if not self.is_closing:
             assert self._transport is not None
             head = FRAME_HEAD.pack(Frame.DATA, CRC.size + len(data)) + CRC.pack(crc)
@@ -266,11 +284,11 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(data)
 
     async def drain_while_moving(self) -> None:
-        """As ``drain``, for as long as the socket takes bytes."""
+        """Like ``drain``, but time out if the socket stops accepting bytes."""
         await _while_moving(self.drain, lambda: self.unsent_bytes)
 
     async def drain(self) -> None:
-        """Until the socket took enough of what was queued. Raises: PeerUnreachable."""
+        """Wait until the write buffer is below its limit. Raises: PeerUnreachable."""
         while self._is_writing_paused and self._lost is None:
             self._writer = asyncio.get_running_loop().create_future()
             await self._writer
@@ -279,25 +297,25 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def remote(self) -> str:
-        """The other end's host; empty before there is one."""
+        """The peer's host, or an empty string before the connection is made."""
         peer = None if self._transport is None else self._transport.get_extra_info("peername")
         return str(peer[0]) if peer else ""
 
     def close(self) -> None:
-        """Close after what was queued is sent."""
+        """Close the connection after sending the queued data."""
         if self._transport is not None:
             self._transport.close()
         self._closed_early = True
 
     def abort(self) -> None:
-        """Close at once; what was queued is dropped."""
+        """Close the connection immediately, discarding the queued data."""
         if self._transport is not None:
             self._transport.abort()
         self._closed_early = True
 
 
 def data_of(payload: memoryview) -> tuple[memoryview, int]:
-    """The bytes of a DATA frame and their checksum, found right. Raises: WireError."""
+    """Verify a DATA frame, and return its data and checksum. Raises: WireError."""
     if len(payload) < CRC.size:
         raise WireError("malformed data")
     (crc,) = CRC.unpack_from(payload)
@@ -309,7 +327,7 @@ def data_of(payload: memoryview) -> tuple[memoryview, int]:
 
 @asynccontextmanager
 async def deadline(seconds: float) -> AsyncIterator[None]:
-    """``asyncio.timeout`` that tells a silent peer as an unreachable one."""
+    """Like ``asyncio.timeout``, but raise PeerUnreachable."""
     try:
         async with asyncio.timeout(seconds):
             yield
@@ -320,7 +338,10 @@ async def deadline(seconds: float) -> AsyncIterator[None]:
 async def _while_moving(
     wait: Callable[[], Awaitable[_Result]], position: Callable[[], int]
 ) -> _Result:
-    """On a thin link one block takes longer than a peer may be silent. Raises: PeerUnreachable when ``position`` stands still."""
+    """Await ``wait`` for as long as ``position`` advances.
+
+    On a slow link, one block can take longer than the idle timeout. Raises: PeerUnreachable.
+    """
     mark, idle_s = position(), 0.0
     while idle_s < PEER_BODY_IDLE_S_MAX:
         with suppress(TimeoutError):

@@ -1,4 +1,4 @@
-"""What a call to another member's blob port can end in."""
+"""Errors of calls to another member's blob port."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from sos.base.errors import Corruption, Unavailable
 
 
 class PeerUnreachable(Unavailable):
-    """No connection, no answer in time, or the connection broke: says nothing about what the peer holds."""
+    """The connection failed, broke or timed out. The state of the peer's replica is unknown."""
 
 
 class PeerRefused(Unavailable):
-    """The peer answers, but not this: another key, cluster or incarnation, or it will not do what was asked."""
+    """The peer rejected the request, or has a different key, cluster id or incarnation."""
 
 
 class PeerFull(Unavailable):
-    """The peer's disk has no room for another blob."""
+    """The peer's disk has no space for another blob."""
 
 
 class NotHere(Corruption):
-    """The peer has no such blob: for a listed holder that is a lost copy."""
+    """The peer has no such blob. For a listed holder this means a lost replica."""
 
 
 class Damaged(Corruption):
-    """The peer has the blob, and its copy fails the checks."""
+    """The peer has the blob, but its replica is corrupt."""

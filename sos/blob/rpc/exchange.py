@@ -1,4 +1,4 @@
-"""One request on a connection of the blob port, as the handler of its route sees it."""
+"""The server's side of one request on the blob port."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from sos.catalog.schema.model import NodeId
 
 
 class PeerExchange:
-    """One request of a peer, for a route's handler: read the body if there is one, answer once."""
+    """One request from a peer. The route handler reads the body, if any, and responds once."""
 
     def __init__(self, connection: Connection, head: RequestHead, sender: NodeId) -> None:
         parts = urlsplit(head.target)
@@ -30,36 +30,37 @@ class PeerExchange:
 
     @property
     def body_left(self) -> bool:
-        """Whether the peer still has a body under way: the connection cannot take another request before its end."""
+        """Whether part of the request body is unread, which blocks the next request."""
         return self._is_accepted and not self._body.is_complete
 
     def accept(self) -> None:
-        """Tell the peer to send its body: nothing stands against it so far. Without this none comes."""
+        """Ask the peer to send the request body, like HTTP's 100 Continue."""
         self._is_accepted = True
         self._connection.write_sealed(
             Frame.ANSWER, encode_answer(AnswerHead(status=Status.ACCEPTED))
         )
 
     def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
-        """Pieces with their CRC64NVME, each found right, to the authentic end of the body.
+        """Yield each verified piece of the request body with its CRC64NVME.
 
-        Raises: WireError, PeerUnreachable (silent or gone).
+        Raises: WireError, PeerUnreachable (silent or disconnected).
         """
         return self._body.pieces()
 
     async def answer(
         self, status: Status, text: str = "", *, size_bytes: int = 0, crc64: int = 0
     ) -> None:
-        """Answer without a body."""
+        """Send a response without a body."""
         self._write_answer(AnswerHead(status=status, text=text, size_bytes=size_bytes, crc64=crc64))
         await self._connection.drain()
 
     async def answer_body(
         self, pieces: AsyncIterator[tuple[Buffer, int]], *, size_bytes: int = 0, crc64: int = 0
     ) -> None:
-        """Answer OK with a body of pieces (at most 1 MiB each) and their CRC64NVME; it is sent as the peer reads.
+        """Send an OK response with ``pieces`` (at most 1 MiB each, with CRC64NVME) as its body.
 
-        If ``pieces`` raises Corruption, Unavailable or OSError the peer is told that the body is void, and the error rises.
+        If ``pieces`` raises Corruption, Unavailable or OSError, the peer receives an ABORT frame
+        and the error propagates.
         """
         self._write_answer(
             AnswerHead(status=Status.OK, size_bytes=size_bytes, crc64=crc64, has_body=True)
@@ -83,6 +84,6 @@ class PeerExchange:
         self._connection.write_sealed(Frame.ANSWER, encode_answer(head))
 
     async def drain_body(self) -> None:
-        """Read what the peer still sends, so that it gets to read our answer; a long rest is cut off."""
+        """Discard a bounded rest of the request body, so that the peer can read the response."""
         if self.body_left:
             await self._body.discard(DRAIN_BYTES_MAX)

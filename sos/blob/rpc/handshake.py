@@ -1,4 +1,4 @@
-"""Both sides of the blob port's mutual handshake (``wire.py`` has the messages)."""
+"""Both sides of the blob port's mutual authentication. ``messages`` defines the frames."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _REASON_CHARS_MAX = 300
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerIdentity:
-    """Who this node is to its peers. ``cluster_key`` never appears in logs."""
+    """The identity that this node presents to its peers. ``cluster_key`` is never logged."""
 
     cluster_id: bytes
     node: NodeId
@@ -42,7 +42,7 @@ class PeerIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerAddress:
-    """A member and where its blob port is: ``HOST:PORT``."""
+    """A member and the ``HOST:PORT`` of its blob port."""
 
     node: NodeId
     address: str
@@ -51,7 +51,7 @@ class PeerAddress:
 async def greet(
     connection: Connection, identity: PeerIdentity, receiver: NodeId, ids: IdSource
 ) -> None:
-    """The caller's side. Raises: PeerRefused (with what is wrong), PeerUnreachable, WireError."""
+    """Run the client's side. Raises: PeerRefused (with the reason), PeerUnreachable, WireError."""
     hello = encode_hello(
         Hello(
             nonce=ids.random_bytes(NONCE_BYTES),
@@ -79,7 +79,11 @@ async def greet(
 async def receive(
     connection: Connection, identity: PeerIdentity, admit: Admit, ids: IdSource
 ) -> NodeId:
-    """The called side; returns who called. A refusal is sent before this raises. Raises: PeerRefused, PeerUnreachable, WireError."""
+    """Run the server's side, and return the client's node id.
+
+    A rejection is sent to the client before this raises. Raises: PeerRefused, PeerUnreachable,
+    WireError.
+    """
     payload = await _expect(connection, Frame.HELLO)
     try:
         hello = decode_hello(payload)
@@ -96,13 +100,13 @@ async def receive(
     try:
         proof = await _expect(connection, Frame.PROOF)
     except PeerUnreachable:
-        # A caller that does not know this spelling of the key hangs up without saying why.
+        # A client that does not know this form of the key disconnects without a reason.
         identity.keys.abandon(hello.sender, key)
         raise
     if not hmac.compare_digest(proofs.client(), proof):
         raise _refuse(connection, "wrong cluster key")
     identity.keys.confirm(hello.sender, key)
-    # Only now: what a stranger says of itself decides nothing.
+    # The sender's claimed identity can be trusted only after its proof.
     reason = admit(hello.sender)
     if reason is not None:
         raise _refuse(connection, reason)

@@ -1,19 +1,23 @@
-"""Frames of the blob port and the proofs in them. Pure.
+"""Encodes the frames of the blob port and computes their authentication codes. Pure.
 
-A frame is ``type (1) | length (4) | payload``. A connection begins with a mutual handshake under the cluster key::
+A frame is ``type (1) | length (4) | payload``. A connection begins with a mutual handshake under
+the cluster key::
 
-    HELLO      versions, client nonce, cluster id, sender, receiver     ->
-               <-   CHALLENGE  server nonce, proof of the server           (or REFUSED with a reason, then closed)
-    PROOF      proof of the client                                      ->
-               <-   READY                                                  (or REFUSED)
+    -> HELLO      versions, client nonce, cluster id, sender, receiver
+    <- CHALLENGE  server nonce, server proof   (or REFUSED with a reason, then close)
+    -> PROOF      client proof
+    <- READY                                   (or REFUSED)
 
-HELLO names the highest and, at its end, the lowest version that the client speaks; the server takes the highest that both do.
-Fields are only ever added at the end of a frame, where an older reader ignores them.
+HELLO begins with the highest version that the client supports and ends with the lowest. The server
+chooses the highest common version. New fields are only appended to a frame, where an older reader
+ignores them.
 
-Both nonces are fresh, so a recorded connection is worth nothing, and both proofs cover the whole HELLO, so they bind cluster id and
-both ``name@incarnation``. From these each direction gets a key of its own; REQUEST, ANSWER and END carry a MAC under it over
-their place in the connection, which makes a nonce per request needless: a replayed, dropped or reordered frame has a wrong place.
-DATA carries a checksum only: a blob's bytes are checked against their block table and the catalog anyway.
+Both nonces are fresh, so a recorded connection cannot be replayed. Both proofs cover the whole
+HELLO, which binds the cluster id and both ``name@incarnation`` ids. Each direction derives its own
+key from this transcript. REQUEST, ANSWER and END frames carry a MAC under that key that includes
+their sequence number, so a replayed, dropped or reordered frame fails without a per-request nonce.
+DATA frames carry only a checksum, because blob data is also verified against its block table and
+the catalog.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ from sos.base.limits import BLOCK_BYTES, KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.model import NodeId
 
-VERSION: Final = 1  # the highest that this release speaks
+VERSION: Final = 1  # The highest version that this release supports.
 VERSION_LOWEST: Final = 1
 NONCE_BYTES: Final = 16
 CLUSTER_ID_BYTES: Final = 16
@@ -37,18 +41,19 @@ MAC_BYTES: Final = 16
 FRAME_HEAD: Final = struct.Struct(">BI")
 CRC: Final = struct.Struct(">Q")
 _END: Final = struct.Struct(">QQ")
-# Of every frame but DATA; also all that a stranger may make us hold.
+# The size limit of every frame except DATA. It also bounds the memory of an unauthenticated
+# connection.
 HEAD_BYTES_MAX: Final = 8 * KIB
 DATA_BYTES_MAX: Final = BLOCK_BYTES
 _NODE_BYTES_MAX: Final = 64
 
 
 class WireError(ValueError):
-    """The other side does not speak this protocol; the connection is of no more use."""
+    """The peer violated the protocol, and the connection must be closed."""
 
 
 class NoCommonVersion(WireError):
-    """It speaks other versions of it; the text names both."""
+    """The two sides share no protocol version. The message gives both ranges."""
 
 
 class Frame(IntEnum):
@@ -58,18 +63,18 @@ class Frame(IntEnum):
     CHALLENGE = 2
     PROOF = 3
     READY = 4
-    REFUSED = 5  # text; unauthenticated
+    REFUSED = 5  # Carries an unauthenticated reason as text.
     REQUEST = 6
     ANSWER = 7
     DATA = 8
     END = 9
-    ABORT = 10  # the body of an answer is void: the holder found its copy bad in the middle
+    ABORT = 10  # Aborts a response: the holder found its replica corrupt in mid-body.
 
 
 class Status(IntEnum):
-    """Outcomes, in HTTP's numbers."""
+    """Response statuses, numbered as in HTTP."""
 
-    ACCEPTED = 100  # go on and send the body
+    ACCEPTED = 100  # The client may send the body.
     OK = 200
     BAD_REQUEST = 400
     NOT_HERE = 404
@@ -86,7 +91,7 @@ _STATUSES: Final = frozenset(int(status) for status in Status)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hello:
-    """Who calls whom."""
+    """The first frame of a connection, which names the client and the intended server."""
 
     nonce: bytes
     cluster_id: bytes
@@ -96,7 +101,7 @@ class Hello:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestHead:
-    """``target``: path with query, as in ``/blob/00ff?start=0&stop=5``."""
+    """A request. ``target`` is a path with a query, such as ``/blob/00ff?start=0&stop=5``."""
 
     method: str
     target: str
@@ -105,7 +110,7 @@ class RequestHead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnswerHead:
-    """``size_bytes`` and ``crc64`` are those of the blob or file the answer is about."""
+    """A response. ``size_bytes`` and ``crc64`` describe the whole blob or file concerned."""
 
     status: Status
     text: str = ""
@@ -115,19 +120,20 @@ class AnswerHead:
 
 
 def length_max(kind: int) -> int:
-    """The longest payload that a frame of this type may announce."""
+    """Return the longest payload that a frame of this type may announce."""
     return CRC.size + DATA_BYTES_MAX if kind == Frame.DATA else HEAD_BYTES_MAX
 
 
 # --- handshake ------------------------------------------------------------------------------------
 def encode_hello(hello: Hello) -> bytes:
-    # One version alone is told by the first field: the first release refuses a longer hello.
+    # The lowest version is omitted if it equals the highest, because the first release rejects a
+    # longer HELLO.
     lowest = (VERSION_LOWEST,) if VERSION_LOWEST < VERSION else ()
     return pack([VERSION, hello.nonce, hello.cluster_id, hello.sender, hello.receiver, *lowest])
 
 
 def decode_hello(payload: bytes) -> Hello:
-    """Raises: WireError, NoCommonVersion."""
+    """Decode a HELLO payload. Raises: WireError, NoCommonVersion."""
     match _unpack(payload):
         case [int(highest), bytes(nonce), bytes(cluster_id), str(sender), str(receiver), *more]:
             lowest = more[0] if more and isinstance(more[0], int) else highest
@@ -149,13 +155,13 @@ def decode_hello(payload: bytes) -> Hello:
 
 
 class Proofs:
-    """What both sides derive from the cluster key, the HELLO and the server's nonce."""
+    """Derives proofs and frame keys from the cluster key, the HELLO and the server's nonce."""
 
     __slots__ = ("_key", "_transcript")
 
     def __init__(self, cluster_key: bytes, hello: bytes, server_nonce: bytes) -> None:
         self._key = cluster_key
-        self._transcript = hello + server_nonce  # the nonce has a fixed length: no ambiguity
+        self._transcript = hello + server_nonce  # The fixed-length nonce makes this unambiguous.
 
     def server(self) -> bytes:
         return self._derive(b"sos-blob-1 server proof")
@@ -174,7 +180,7 @@ class Proofs:
 
 
 class Seal:
-    """MACs of one direction of a connection, in order."""
+    """Computes the sequence of MACs for one direction of a connection."""
 
     __slots__ = ("_counter", "_key")
 
@@ -183,11 +189,11 @@ class Seal:
         self._counter = 0
 
     def wrap(self, kind: Frame, content: bytes) -> bytes:
-        """The payload of the next sealed frame."""
+        """Return ``content`` prefixed with the next MAC."""
         return self._next(kind, content) + content
 
     def unwrap(self, kind: Frame, payload: bytes) -> bytes:
-        """The content of the next sealed frame. Raises: WireError."""
+        """Verify the next MAC and return the content. Raises: WireError."""
         content = payload[MAC_BYTES:]
         if not hmac.compare_digest(self._next(kind, content), payload[:MAC_BYTES]):
             raise WireError("a frame is not authentic")
@@ -199,13 +205,13 @@ class Seal:
         return hmac.digest(self._key, place + content, "sha256")[:MAC_BYTES]
 
 
-# --- requests and answers -------------------------------------------------------------------------
+# --- requests and responses -----------------------------------------------------------------------
 def encode_request(head: RequestHead) -> bytes:
     return pack([head.method, head.target, head.has_body])
 
 
 def decode_request(content: bytes) -> RequestHead:
-    """Raises: WireError."""
+    """Decode a REQUEST frame. Raises: WireError."""
     match _unpack(content):
         case [str(method), str(target), bool(has_body), *_]:
             return RequestHead(method=method, target=target, has_body=has_body)
@@ -217,7 +223,7 @@ def encode_answer(head: AnswerHead) -> bytes:
 
 
 def decode_answer(content: bytes) -> AnswerHead:
-    """Raises: WireError."""
+    """Decode an ANSWER frame. Raises: WireError."""
     match _unpack(content):
         case [int(status), str(text), int(size_bytes), int(crc64), bool(has_body), *_]:
             if status not in _STATUSES or size_bytes < 0 or not 0 <= crc64 < 1 << 64:
@@ -233,12 +239,12 @@ def decode_answer(content: bytes) -> AnswerHead:
 
 
 def encode_end(size_bytes: int, crc64: int) -> bytes:
-    """The end of a body: its length and CRC64NVME."""
+    """Encode an END frame, which carries the body's length and CRC64NVME."""
     return _END.pack(size_bytes, crc64)
 
 
 def decode_end(content: bytes) -> tuple[int, int]:
-    """Raises: WireError."""
+    """Decode an END frame. Raises: WireError."""
     if len(content) != _END.size:
         raise WireError("malformed end")
     size_bytes, crc64 = _END.unpack(content)

@@ -1,7 +1,8 @@
-"""Keeps a blob at its holders for as long as a slow reader takes (protocols.md 4.6).
+"""Renews pins on a blob at its holders for as long as a slow client reads it.
 
-An open file outlives its name, so a stream from one source needs no pin. It needs one when it has to go on from
-another holder, where the file of a blob that was forgotten meanwhile may be gone.
+An open file survives its unlinking, so a stream from a single source needs no pin. The pin matters
+on failover: if the object was deleted meanwhile, the other holders may have unlinked their
+replicas. See docs/internals/blob-lifecycle.md, "Pins".
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from sos.blob.rpc.pins import PIN_S
 from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId, NodeId
 
-# A forgotten blob's file stays for UNLINK_DELAY_S anyway: most reads have ended before any pin is needed.
+# A deleted blob's file stays for UNLINK_DELAY_S anyway, so most reads never need a pin.
 PIN_AFTER_S: Final = 5.0
 RENEW_S: Final = 5.0
 
@@ -28,9 +29,10 @@ assert RENEW_S * 2 < PIN_S
 
 
 class Pinning:
-    """Pins of one stream, from ``PIN_AFTER_S`` after its start until ``stop``.
+    """The pins of one stream, held from ``PIN_AFTER_S`` after its start until ``stop``.
 
-    Each holder is asked by itself, and again whatever it answered: one that hangs would cost the others their pins.
+    Each holder has its own renewal task that ignores errors, so that a hung holder does not delay
+    the others.
     """
 
     def __init__(
@@ -41,7 +43,7 @@ class Pinning:
         self_id: NodeId,
         copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]],
     ) -> None:
-        """``copies``: blobs that will be read, and who holds each."""
+        """``copies`` lists the blobs that will be read, each with its holders."""
         self._files = files
         self._peers = peers
         self._self_id = self_id
@@ -54,7 +56,7 @@ class Pinning:
         self._timer = self._loop.call_later(PIN_AFTER_S, self._begin)
 
     def stop(self) -> None:
-        """Renew no more; the last pins expire by themselves."""
+        """Stop renewing. The existing pins expire by themselves."""
         self._timer.cancel()
         for task in self._tasks:
             task.cancel()
@@ -67,7 +69,8 @@ class Pinning:
 
     async def _renew(self, holder: PeerAddress, blob_ids: list[BlobId]) -> None:
         while True:
-            with suppress(Unavailable, Corruption, OSError):  # nor can the stream go on from there
+            # The stream could not fail over to this holder either.
+            with suppress(Unavailable, Corruption, OSError):
                 await self._pin_at(holder, blob_ids)
             await asyncio.sleep(RENEW_S)
 

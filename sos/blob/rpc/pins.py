@@ -1,8 +1,9 @@
-"""Pins: a reader asks a holder to keep blobs for a while (protocols.md 4.6).
+"""Stores pins, which keep garbage collection from unlinking a blob that is being read.
 
-Pins are shared by the gateway processes of a node, so they are files: empty, named by the blob id, with the end of the pin on
-the machine's monotonic clock as their modification time. They are not made durable: after a reboot that clock starts again,
-and a pin that ends later than ``PIN_S`` from now cannot be one of this boot.
+The gateways of a node share pins, so each pin is an empty file named by the blob id. Its
+modification time is the expiry on the machine's monotonic clock. Pins are not synced. That clock
+restarts at a reboot, so a pin that expires more than ``PIN_S`` from now is from an earlier boot and
+is ignored.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ from sos.blob.store.layout import PINS, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import FILE_MODE
 
-PIN_S: Final = 30.0  # renewed every 5 s by the reader
+PIN_S: Final = 30.0  # The reader renews its pins every 5 s.
 _NS: Final = 1_000_000_000
 
 
 class Pins:
-    """All methods block shortly; they run in threads. Raise: Unavailable, without descriptors or space."""
+    """The pin directory. All methods block briefly and run in threads.
+
+    They raise Unavailable if file descriptors or disk space run out.
+    """
 
     def __init__(self, directory: str, clock: Clock, exists: Callable[[str], bool]) -> None:
         self._directory = directory
@@ -32,7 +36,7 @@ class Pins:
         self._exists = exists
 
     def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
-        """Keep those of ``blob_ids`` that are here from being dropped for ``PIN_S``; returns them."""
+        """Pin the blobs that are present for ``PIN_S``, and return them."""
         with self._locked():
             end_ns = int((self._clock.monotonic() + PIN_S) * _NS)
             present = [b for b in blob_ids if self._exists(blob_path(self._directory, b))]
@@ -44,12 +48,12 @@ class Pins:
 
     @contextmanager
     def unpinned(self, blob_id: BlobId) -> Iterator[bool]:
-        """Whether nobody pins ``blob_id``; while the block runs nobody can begin to."""
+        """Yield whether ``blob_id`` is unpinned. No pin can be added during the block."""
         with self._locked():
             yield not self._is_pinned(self._path(blob_id))
 
     def remove_expired(self) -> None:
-        """Remove the files of pins that ended; one by one, for readers wait for the lock."""
+        """Remove expired pin files, taking the lock for each so that readers are not delayed."""
         for name in os.listdir(f"{self._directory}/{PINS}"):
             blob_id = blob_id_of_name(name)
             if blob_id is None:
@@ -70,7 +74,7 @@ class Pins:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        """Alone among all processes and threads of this node: a pin and a drop never cross."""
+        """Exclude all other processes and threads of this node, so a pin never races a drop."""
         fd = _create(f"{self._directory}/{PINS}/lock")
         try:
             fcntl.flock(fd, fcntl.LOCK_EX)

@@ -1,18 +1,20 @@
-"""The blob port of a node: serves its replicas to the other members, and takes theirs.
+"""The blob port's server, which serves local replicas to other members and stores theirs.
 
 Routes (the targets of REQUEST frames)::
 
-    PUT    /blob/ID                    body: the blob; answers with length and checksum of what is durable here
-    GET    /blob/ID?start=N&stop=N     whole verified blocks that cover the byte range; NOT_HERE told apart from DAMAGED;
-                                       with copy=1 at the pace that this node's clients leave; with any=CRC64 also
-                                       from a copy in quarantine, as far as its blocks are sound
-    DELETE /blob/ID                    refused when this node's catalog names the blob
-    GET    /inventory?after=ID&limit=N ids in byte order, 16 bytes each; with comparison=TOKEN none as of before the
-                                       first question with that token, whichever gateway answers
-    POST   /pin                        body: ids; answers with those that are here, kept for 30 s
+    PUT    /blob/ID     Stores the body. Returns the durable size and checksum.
+    GET    /blob/ID?start=N&stop=N
+                        Returns the verified blocks that cover the range, or NOT_HERE or
+                        DAMAGED. copy=1 applies the resync rate limit. any=CRC64 also
+                        allows intact blocks from a quarantined replica.
+    DELETE /blob/ID     Rejected if the local catalog references the blob.
+    GET    /inventory?after=ID&limit=N
+                        Returns 16-byte ids in ascending order. With comparison=TOKEN, no
+                        gateway uses a scan older than the first request with that token.
+    POST   /pin         Pins the ids in the body for 30 s. Returns those that are present.
     GET    /ping
 
-Others (snapshots) are added with ``add_route``.
+Other modules register further routes with ``add_route``.
 """
 
 from __future__ import annotations
@@ -45,10 +47,11 @@ from sos.net.connection_limits import giving_way, places
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
 
 CONNECTIONS_MAX: Final = 1024
-STRANGERS_MAX: Final = 512  # connections in their handshake; each holds at most 8 KiB
-_STRANGERS_SHARE: Final = 4  # of the descriptors
-INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # one DATA frame
-# Between requests. A member that lost its power closes nothing; one that lives connects again.
+STRANGERS_MAX: Final = 512  # Connections still in the handshake. Each holds at most 8 KiB.
+_STRANGERS_SHARE: Final = 4  # They may use at most a quarter of the file descriptors.
+INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # A page fits in one DATA frame.
+# The idle timeout between requests. A member that lost power never closes its connections, and a
+# live member simply reconnects.
 _SILENT_S_MAX: Final = 300.0
 _BEHIND_S: Final = 1.0
 
@@ -57,7 +60,7 @@ Handler = Callable[[PeerExchange], Awaitable[None]]
 
 
 class PeerServer:
-    """Serves the blob port in one gateway process; siblings serve the same listening socket."""
+    """Serves the blob port in one gateway. All gateways of a node share the listening socket."""
 
     def __init__(
         self,
@@ -72,11 +75,15 @@ class PeerServer:
         ids: IdSource | None = None,
         clock: Clock | None = None,
     ) -> None:
-        """``is_named``: whether this node's catalog names a blob. ``on_lost``: a copy of ours is missing, or went to quarantine.
+        """Create the server.
 
-        ``admit``: the reason to refuse a proven member (an incarnation that a committed list removed), or ``None``.
-        ``throttle``, ``lull``: of blocks that another member copies. ``held_bytes_max``: of all bodies in this process; beyond it
-        replicas are refused while the disk is behind.
+        - ``is_named`` returns whether the local catalog references a blob.
+        - ``on_lost`` is called when a local replica is missing or was quarantined.
+        - ``admit`` returns a reason to reject an authenticated node, such as a removed incarnation,
+          or None.
+        - ``throttle`` rate-limits the blocks that another member's resync reads.
+        - ``held_bytes_max`` limits all buffered bodies in this process. Above it, replicas are
+          rejected while the disk is behind.
         """
         self._held_bytes_max = held_bytes_max
         self._throttle = throttle
@@ -90,7 +97,7 @@ class PeerServer:
         self._seldom = Seldom(clock or SystemClock())
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers: dict[Connection, None] = {}  # oldest first
+        self._strangers: dict[Connection, None] = {}  # Oldest first.
         self._routes: list[tuple[str, str, Handler]] = []
         self.add_route("PUT", "/blob/", self._put)
         self.add_route("GET", "/blob/", self._get)
@@ -100,14 +107,17 @@ class PeerServer:
         self.add_route("GET", "/ping", self._ping)
 
     def add_route(self, method: str, prefix: str, handler: Handler) -> None:
-        """Serve requests of ``method`` whose path starts with ``prefix``; the longest match counts."""
+        """Route requests of ``method`` whose path starts with ``prefix``. The longest prefix
+        wins.
+        """
         self._routes.append((method, prefix, handler))
         self._routes.sort(key=lambda route: -len(route[1]))
 
     async def look_at(self, blob_id: BlobId) -> None:
-        """A small replica could not be given with others: if it is missing or bad, that is told as after a read of it alone.
+        """Check a small replica that a batch could not include, and report it if missing or
+        corrupt.
 
-        Raises: Unavailable: this node's catalog cannot be read.
+        Raises: Unavailable if the local catalog cannot be read.
         """
         try:
             (await self._files.open(blob_id, from_disk=True)).close()
@@ -117,17 +127,17 @@ class PeerServer:
         except Corruption:
             self._bad_copies.report(blob_id)
         except Unavailable:
-            return  # says nothing of its bytes
+            return  # This error says nothing about the replica's contents.
 
     async def start(self, listener: socket.socket) -> None:
-        """Serve connections of ``listener``, which the supervisor opened and keeps."""
+        """Serve connections on ``listener``, which the supervisor owns."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
             self._connected, sock=listener, backlog=LISTEN_BACKLOG
         )
 
     async def close(self) -> None:
-        """Stop listening, end all exchanges; bodies under way are dropped."""
+        """Stop listening and cancel all requests. Incomplete bodies are discarded."""
         if self._server is not None:
             self._server.close()
         await self._bad_copies.close()
@@ -157,12 +167,12 @@ class PeerServer:
             )
             reason_is_sent = True
         except (PeerUnreachable, FatalStop):
-            pass  # the peer went away; or this process is about to
+            pass  # The peer disconnected, or this process is about to exit.
         except Exception:  # noqa: BLE001 - a worker loop: one connection's bug must not end the port
             log.error("blob.peer.bug", exc_info=True)
         finally:
             if reason_is_sent:
-                connection.close()  # once it left
+                connection.close()  # Close after the reason has been sent.
             else:
                 connection.abort()
 
@@ -238,7 +248,7 @@ class PeerServer:
             await self._send_blob(exchange, blob_id)
         except FileNotFoundError:
             await exchange.answer(Status.NOT_HERE)
-            # Else only who is listed is asked.
+            # Without ``any``, peers ask only listed holders, so a missing file is a lost replica.
             if "any" not in exchange.query and self._is_named(blob_id):
                 self._on_lost(blob_id)
         except Corruption:
@@ -296,7 +306,7 @@ class PeerServer:
     async def _inventory(self, exchange: PeerExchange) -> None:
         after = _blob_id(exchange.query.get("after", ""))
         limit = min(_number(exchange.query.get("limit"), INVENTORY_LIMIT_MAX), INVENTORY_LIMIT_MAX)
-        comparison = exchange.query.get("comparison", "")  # an older release names none
+        comparison = exchange.query.get("comparison", "")  # An older release sends no token.
         if limit <= 0 or (after is None and exchange.query.get("after")):
             await exchange.answer(Status.BAD_REQUEST, "malformed inventory query")
             return
@@ -315,19 +325,22 @@ class PeerServer:
 
 
 async def _answer_if_open(exchange: PeerExchange, status: Status, text: str) -> None:
-    """Answer an error, unless a body went before it: that one already ended with ABORT."""
+    """Send an error response, unless a response body has already ended with ABORT."""
     if not exchange.is_answered:
         await exchange.answer(status, text)
 
 
 async def one_piece(data: bytes) -> AsyncIterator[tuple[Buffer, int]]:
-    """A short body, for ``PeerExchange.answer_body``."""
+    """Wrap a short body for ``PeerExchange.answer_body``."""
     if data:
         yield data, crc64nvme(data)
 
 
 async def receive_ids(exchange: PeerExchange, count_max: int) -> bytearray | None:
-    """The body of a request that is a list of blob ids; None: it was longer, and that is answered."""
+    """Read a request body of at most ``count_max`` blob ids.
+
+    A longer body gets an error response, and the result is None.
+    """
     exchange.accept()
     received = bytearray()
     async for piece, _ in exchange.body():
@@ -339,7 +352,7 @@ async def receive_ids(exchange: PeerExchange, count_max: int) -> bytearray | Non
 
 
 def split_ids(joined: bytes | bytearray) -> list[BlobId]:
-    """Ids from their concatenation. Raises: WireError."""
+    """Split concatenated blob ids. Raises: WireError."""
     if len(joined) % BLOB_ID_BYTES:
         raise WireError("malformed list of blob ids")
     data = bytes(joined)
@@ -356,7 +369,7 @@ def _blob_id(text: str) -> BlobId | None:
 
 
 def _number(text: str | None, default: int) -> int:
-    """A decimal query value; -1, which no query takes, for anything else."""
+    """Parse a decimal query value. Invalid text gives -1, which no route accepts."""
     if text is None:
         return default
     return int(text) if text.isdecimal() and text.isascii() and len(text) < 20 else -1

@@ -1,4 +1,4 @@
-"""Work in a thread that no client waits for lets others have its core, as long as that is cheap (docs/decisions/0054)."""
+"""Lowers the CPU priority of background disk jobs, for as long as that costs them little."""
 
 from __future__ import annotations
 
@@ -8,16 +8,19 @@ from contextlib import suppress
 from time import perf_counter
 from typing import Final, Self
 
-# Through the C library, for ``os.sched_yield`` of Python 3.11 keeps the interpreter's lock; so does a low priority.
+# This goes through the C library because ``os.sched_yield`` holds the GIL in Python 3.11. A thread
+# with a low nice priority would also hold the GIL while it waits for a core.
 _sched_yield: Final = ctypes.CDLL(None).sched_yield
-# Of one job. Without a bound copies went at a fifth of their speed on a machine whose cores are always wanted.
+# The total time that one job may yield. Without a bound, resync runs at a fifth of its speed on a
+# machine whose cores are saturated.
 _GIVEN_S_MAX: Final = 0.025
 
 
 class BulkJob:
-    """Use it as ``with``: the thread takes no core from another when it wakes up (sched(7), SCHED_BATCH).
+    """A context manager that runs the thread under SCHED_BATCH, so it preempts no other thread.
 
-    It does nothing under a scheduling policy that an operator chose, or where a sandbox forbids it.
+    See sched(7). It does nothing if the operator chose a scheduling policy, or if a sandbox forbids
+    the change.
     """
 
     __slots__ = ("_given_s", "_gives_way")
@@ -37,7 +40,7 @@ class BulkJob:
         self._stop()
 
     def give_way(self) -> None:
-        """Between two steps: whoever waits for this core goes first."""
+        """Yield the core to any waiting thread. Call this between steps."""
         if self._gives_way:
             before = perf_counter()
             _sched_yield()

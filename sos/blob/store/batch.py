@@ -1,7 +1,7 @@
-"""Many small blobs at once on one disk, in one thread job: what they wait for is shared, what each is promised is not.
+"""Reads or writes many small replicas in one thread job, for resync.
 
-They are copies that no client waits for: they give way after each step, and leave nothing in the page cache
-(docs/decisions/0054).
+The replicas share their waits for the disk, and each gets the usual durability. No client waits for
+them, so the job yields the CPU after each step and leaves nothing in the page cache.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from sos.host.disk import Disk, File
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SmallBlob:
-    """All bytes of a blob. ``crc``: CRC64NVME of them."""
+    """The whole data of a blob, with its CRC64NVME."""
 
     blob_id: BlobId
     data: Buffer
@@ -32,11 +32,14 @@ class SmallBlob:
 
 
 def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
-    """Store all of ``blobs``; when this returns each of them survives power loss.
+    """Store all of ``blobs`` durably.
 
-    Each in the order of ``BlobSink.commit``: write, fsync(file), rename, fsync(directory). The first sync of a file
-    carries the others, for the writing of all has begun by then, and so for the directories. A copy that is whole when
-    an error ends this stays: nobody was told of it, and a comparison finds it. Raises: DiskFull, FatalStop, Unavailable.
+    Each blob follows the order of ``BlobSink.commit``: write, fsync the file, rename, fsync the
+    directory. Writeback of all files starts before the first fsync, so that fsync does most of the
+    work for the others; the same holds for the directories. After an error, completed replicas stay
+    unreported until an inventory comparison finds them.
+
+    Raises: DiskFull, FatalStop, Unavailable.
     """
     with BulkJob() as job:
         _store(spool, blobs, job)
@@ -57,14 +60,15 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
             file.pwrite(tail, len(blob.data))
             job.give_way()
         for _, _, file in written:
-            # Else each sync finds blocks for its file alone, and commits the file system's own journal for them: 1.4 ms
-            # a blob instead of 0.5 on a busy disk.
+            # This starts writeback. Without it, each fsync allocates blocks for one file and
+            # commits the file system's journal, which triples the time per blob on a busy disk.
             file.drop_cache()
             job.give_way()
         for _, _, file in written:
             file.fsync()
-            file.drop_cache()  # the next bundle gets these pages: fresh ones cost more than the writing
-            file.close()  # its directory needs a descriptor
+            # The next batch reuses these pages; fresh pages cost more than the write.
+            file.drop_cache()
+            file.close()  # Free a descriptor for the directory.
         hit("resync.bundle.synced")
         directories = {blob_directory(spool.directory, blob.blob_id) for blob in blobs}
         with ExitStack() as syncs:
@@ -93,17 +97,17 @@ def _tail(blob: SmallBlob) -> bytes:
 def read_together(
     disk: Disk, directory: str, blob_ids: Sequence[BlobId], *, bytes_max: int
 ) -> list[SmallBlob]:
-    """Those of ``blob_ids`` that are here, sound, and not larger than ``bytes_max`` (at most one block)."""
+    """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
     contents: list[tuple[BlobId, memoryview]] = []
     found = []
     with BulkJob() as job:
         for blob_id in blob_ids:
             job.give_way()
-            # The reason is found by a look at this one alone.
+            # The caller diagnoses each omitted blob separately.
             with suppress(OSError), closing(disk.open(blob_path(directory, blob_id))) as file:
                 if (count := file.size()) <= file_bytes(bytes_max):
                     contents.append((blob_id, read_pooled(file, count, 0, is_direct=True)))
-        # Apart from the reads: each wait for the disk leaves the processor's caches cold.
+        # Verify after all reads, because each wait for the disk leaves the CPU caches cold.
         for blob_id, content in contents:
             with suppress(Corruption):
                 data, crc = decode_small(content, blob_id)

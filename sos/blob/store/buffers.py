@@ -1,7 +1,7 @@
-"""Buffers that lie on page boundaries, as direct I/O demands, and that are used again.
+"""A pool of page-aligned buffers, as direct I/O requires.
 
-A block in fresh memory costs ten times what it costs to fill: the kernel finds and clears 256 pages for it. Blocks among the
-small things of the heap leave holes, too, in which the next block has no place, so that a process grows.
+Allocating a fresh block costs ten times as much as filling it, because the kernel must find and
+clear 256 pages. Blocks also fragment the heap, which makes the process grow.
 """
 
 from __future__ import annotations
@@ -15,21 +15,24 @@ from sos.base.limits import BLOCK_BYTES, MIB
 Buffer = bytes | bytearray | memoryview
 PAGE_BYTES: Final = 4096
 
-# What the blobs of bundles, pieces of bodies, and blocks need with their checksum, and room to be moved to a page boundary.
+# The size classes fit batched blobs, pieces and blocks, each with its checksum and padding for
+# alignment.
 _POOLED_BYTES: Final = tuple(BLOCK_BYTES // part + 2 * PAGE_BYTES for part in (16, 8, 2, 1))
-_FREE_BYTES_MAX: Final = 8 * MIB  # kept of each size while nobody needs them
+_FREE_BYTES_MAX: Final = 8 * MIB  # The most idle memory that each size class keeps.
 
-# Of the process. Buffers are let go of in any thread; single operations of a dict or a list are atomic.
-_held: Final[dict[int, int]] = {}  # the sizes of those that count and that somebody still holds
+# This state is process-wide. Any thread may release a buffer, which is safe because single dict and
+# list operations are atomic.
+_held: Final[dict[int, int]] = {}  # The sizes of the counted buffers that are in use.
 _free: Final[dict[int, list[bytes]]] = {size: [] for size in _POOLED_BYTES}
-# The fewest that were free at a time since somebody last looked.
+# The low-water mark of each free list since the last ``forget_unneeded``.
 _unneeded: Final[dict[int, int]] = dict.fromkeys(_POOLED_BYTES, 0)
 
 
 class _Region(io.BytesIO):
-    """Memory that its views keep; with the last one it goes back to the free ones.
+    """Memory that returns to the pool when its last view is released.
 
-    A ``BytesIO`` takes and gives its bytes without a copy, as long as nobody else has them.
+    A ``BytesIO`` adopts and returns its bytes without copying, as long as it has the only
+    reference.
     """
 
     __slots__ = ()
@@ -43,14 +46,14 @@ class _Region(io.BytesIO):
 
 
 def held_bytes() -> int:
-    """What all aligned buffers take that are still in use: bodies on their way to disks and members."""
+    """Return the size of all counted buffers in use, which hold bodies being written."""
     return sum(list(_held.values()))
 
 
 def aligned_buffer(count: int, *, skip: int = 0, is_held: bool = True) -> memoryview:
-    """A writable buffer of ``count`` bytes, of any content, whose byte ``skip`` lies on a page boundary.
+    """Return an uninitialized buffer of ``count`` bytes whose offset ``skip`` is page-aligned.
 
-    ``is_held``: it counts in ``held_bytes``.
+    With ``is_held``, the buffer counts towards ``held_bytes``.
     """
     assert skip <= count
     region = _region(count + PAGE_BYTES)
@@ -62,7 +65,7 @@ def aligned_buffer(count: int, *, skip: int = 0, is_held: bool = True) -> memory
 
 
 def block_buffer(count: int) -> memoryview:
-    """As ``aligned_buffer``, for bytes on their way out: they do not count as held."""
+    """Return an aligned buffer for outgoing data, which ``held_bytes`` does not count."""
     return aligned_buffer(count, is_held=False)
 
 
@@ -80,14 +83,17 @@ def _region(count: int) -> _Region:
 
 
 def forget_unneeded() -> None:
-    """Let go of the free buffers that nobody needed since the last call: what one burst left would stay for ever."""
+    """Free the pooled buffers that were not needed since the last call."""
     for size, free in _free.items():
-        del free[: _unneeded[size]]  # the other end is used again first
+        del free[: _unneeded[size]]  # Buffers are reused from the other end.
         _unneeded[size] = len(free)
 
 
 def is_aligned(data: Buffer) -> bool:
-    """Whether ``data`` begins on a page boundary and fills whole pages. ``False`` for read-only buffers: nobody aligns those."""
+    """Return whether ``data`` starts on a page boundary and fills whole pages.
+
+    Read-only buffers are never aligned on purpose, so they give False.
+    """
     if len(data) % PAGE_BYTES or isinstance(data, bytes):
         return False
     if isinstance(data, memoryview) and data.readonly:

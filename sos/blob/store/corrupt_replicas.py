@@ -1,4 +1,4 @@
-"""Puts bad local replicas away behind the back of the request that found them."""
+"""Quarantines corrupt local replicas in the background, after a read has found them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from sos.catalog.schema.model import BlobId
 
 
 class BadCopies:
-    """Quarantines what is reported, each blob once at a time, and tells ``on_lost`` when a copy is really gone."""
+    """Runs one quarantine task per blob, and calls ``on_lost`` once the replica has been moved."""
 
     def __init__(self, files: BlobFiles, on_lost: Callable[[BlobId], None]) -> None:
         self._files = files
@@ -22,7 +22,9 @@ class BadCopies:
     def report(
         self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
     ) -> None:
-        """A read of the local copy failed its checks. Re-reads it in the background: the answer must not wait for that."""
+        """Re-verify a replica that failed a read, in the background so the request need not
+        wait.
+        """
         if blob_id not in self._tasks:
             task = asyncio.ensure_future(self._put_away(blob_id, size_bytes, crc64))
             self._tasks[blob_id] = task
@@ -32,12 +34,12 @@ class BadCopies:
         try:
             moved = await self._files.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
         except (DiskFull, Unavailable, FatalStop):
-            return  # not now: the next reader reports it again; or the process ends
+            return  # The next read reports the replica again, or the process is exiting.
         if moved:
             log.error("blob.quarantined", blob=blob_id.hex())
             self._on_lost(blob_id)
 
     async def close(self) -> None:
-        """Wait for what was reported."""
+        """Wait for the running quarantine tasks."""
         if self._tasks:
             await asyncio.wait(tuple(self._tasks.values()))

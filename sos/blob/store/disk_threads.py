@@ -1,4 +1,4 @@
-"""A bounded pool for blocking disk work; an I/O error that must end the process is told before anyone can act on it."""
+"""A bounded thread pool for blocking disk I/O that reports fatal errors immediately."""
 
 from __future__ import annotations
 
@@ -15,22 +15,25 @@ _T = TypeVar("_T")
 
 
 class DiskThreads:
-    """Threads for one process. ``on_fatal`` is called in the thread that met the error."""
+    """A pool of disk threads. ``on_fatal`` is called in the thread that hit the error."""
 
     def __init__(self, *, count: int, name: str, on_fatal: Callable[[FatalStop], None]) -> None:
         self._pool = Pool(max_workers=count, thread_name_prefix=name)
         self._on_fatal = on_fatal
-        self._unfinished: dict[object, float] = {}  # jobs and since when, the oldest first
+        self._unfinished: dict[object, float] = {}  # Submission times, oldest first.
 
     def is_behind(self, seconds: float) -> bool:
-        """Whether a job has taken so long, with its wait for a thread: the disk stands still, or gets more than it can take."""
+        """Return whether a job has been queued or running for ``seconds``.
+
+        If so, the disk is stalled or overloaded.
+        """
         oldest = next(iter(self._unfinished.values()), None)
         return oldest is not None and asyncio.get_running_loop().time() - oldest >= seconds
 
     def submit(
         self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
     ) -> asyncio.Future[_T]:
-        """Start ``work`` in a thread; the future belongs to the running loop. A shortage in it is ``Unavailable``."""
+        """Run ``work`` in a thread. A shortage of descriptors or memory raises Unavailable."""
         loop = asyncio.get_running_loop()
         job = loop.run_in_executor(self._pool, lambda: self._guarded(work, *args, **kwargs))
         self._unfinished[job] = loop.time()
@@ -41,7 +44,7 @@ class DiskThreads:
         try:
             return work(*args, **kwargs)
         except FatalStop as stop:
-            # Told here and not by the awaiting task: that one may have been cancelled meanwhile.
+            # Report the error here, because the awaiting task may have been cancelled.
             self._on_fatal(stop)
             raise
         except OSError as error:
@@ -50,17 +53,17 @@ class DiskThreads:
             raise
 
     def close(self) -> None:
-        """Wait for what runs; what has not begun is dropped."""
+        """Wait for running jobs, and cancel queued ones."""
         self._pool.shutdown(wait=True, cancel_futures=True)
 
 
 async def to_its_end(work: Awaitable[_T]) -> _T:
-    """``work`` of a thread, which nobody can stop: a caller that is cancelled waits for it first."""
+    """Await a thread job. If cancelled, wait for the job to finish before re-raising."""
     job = asyncio.ensure_future(work)
     try:
         return await asyncio.shield(job)
     except asyncio.CancelledError:
         while not job.done():
-            with suppress(asyncio.CancelledError):  # once is enough
+            with suppress(asyncio.CancelledError):  # The first cancellation is re-raised below.
                 await asyncio.wait((job,))
         raise

@@ -1,6 +1,6 @@
-"""The blobs of one node on its disk: durable write, verified read, scan, quarantine, drop.
+"""A node's blob directory: durable writes, verified reads, inventory, quarantine and deletion.
 
-Several gateway processes share the directory. Nothing is kept in memory that another process would have to know.
+Several gateways share the directory, so no state that another process needs is kept in memory.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ from sos.host.shared_memory import Siblings
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 
-THREADS: Final = 8  # waits for the disk, not for a core: a few more than cores keep it busy
-BULK_THREADS: Final = 2  # one sync carries the files of others; more cost clients their p99
+THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
+BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.
 _ID_BYTES: Final = 16
-_KEPT_FROM_REPAIRS: Final = 0.75  # of the reserve
+_KEPT_FROM_REPAIRS: Final = 0.75  # The share of the disk reserve that repairs must leave free.
 _DISCARD_S: Final = 60.0
-_COMPARISONS_MAX: Final = 16  # one that is forgotten costs another scan
+_COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
 
 
 class BlobFiles:
-    """The blob directory as one process sees it. Construct it outside a running loop's hot path: it makes a lock file."""
+    """One process's handle on the blob directory. The constructor blocks to create a lock file."""
 
     def __init__(
         self,
@@ -63,18 +63,21 @@ class BlobFiles:
         reserve_bytes: int = BLOB_RESERVE_BYTES,
         siblings: Siblings | None = None,
     ) -> None:
-        """``on_fatal`` is called from any thread. Raises: OSError if ``prepare_directories`` was never run."""
+        """``on_fatal`` may be called from any thread.
+
+        Raises: OSError if ``prepare_directories`` has not been run.
+        """
         self._siblings = siblings or Siblings()
         self._directory = directory
         self._disk = disk or SystemDisk()
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
         self._threads = DiskThreads(count=threads, name="blob", on_fatal=on_fatal)
-        # Unlinking 5 GiB took 846 ms, a scan reads every name: neither may hold up reads and writes.
+        # Unlinking a file of several GiB can take a second, and must not delay reads and writes.
         self._slow = DiskThreads(count=1, name="blob-slow", on_fatal=on_fatal)
-        # A scan of millions of files takes minutes, in which bad copies are put away and deleted ones unlinked.
+        # Scanning millions of files takes minutes, and must not delay quarantine or unlinking.
         self._scanning = DiskThreads(count=1, name="blob-scan", on_fatal=on_fatal)
-        # Of a resync: what clients write and read does not wait behind its syncs.
+        # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = DiskThreads(count=BULK_THREADS, name="blob-bulk", on_fatal=on_fatal)
         self._bad = Quarantine(self._disk, directory)
         self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
@@ -83,7 +86,7 @@ class BlobFiles:
         try:
             self._lock = self._claim_temporary_directory()
         except DiskFull:
-            self._remove_leftovers()  # half an upload may have taken the last blocks
+            self._remove_leftovers()  # An interrupted upload may have used the last free blocks.
             self._lock = self._claim_temporary_directory()
         self._spool = Spool(
             disk=self._disk,
@@ -94,18 +97,24 @@ class BlobFiles:
             check_space=self._check_space,
             begun=self._begun,
         )
-        self._scanned: list[_SortedIds] | None = None  # by directory
-        self._synced: dict[str, int] = {}  # by directory: the hash of ids that a scan made durable
-        self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)  # that began before it
+        self._scanned: list[_SortedIds] | None = None  # One entry per directory.
+        # For each directory, a hash of the ids that a scan has made durable.
+        self._synced: dict[str, int] = {}
+        # Tokens of the comparisons that began before the current scan.
+        self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)
 
     def _claim_temporary_directory(self) -> Lock:
-        """A directory of this process alone. The lock is taken first: a directory without a held lock is a leftover."""
+        """Create this process's temporary directory.
+
+        The lock is taken first, because a directory without a held lock counts as abandoned.
+        """
         path = f"{self._directory}/{TEMPORARY}/{self._token}"
         lock = self._disk.lock(path + ".lock")
         try:
             self._disk.mkdir(path)
         except DiskFull:
-            self._disk.unlink(path + ".lock")  # starts are tried again and again
+            # The start is retried, so do not accumulate lock files.
+            self._disk.unlink(path + ".lock")
             lock.close()
             raise
         return lock
@@ -114,12 +123,15 @@ class BlobFiles:
         return self._ids.random_bytes(8).hex()
 
     def is_behind(self, seconds: float) -> bool:
-        """Whether a read or write has been waiting so long for this disk."""
+        """Return whether a read or write has been pending on this disk for ``seconds``."""
         return self._threads.is_behind(seconds)
 
     # --- write, read ------------------------------------------------------------------------------
     def create(self, blob_id: BlobId, *, is_copy: bool = False) -> BlobSink:
-        """A sink for a new blob, or for a copy of one that others have; nothing touches the disk before the first bytes do."""
+        """Return a sink for a new blob, or with ``is_copy`` for a resync replica.
+
+        The disk is not touched until the first data is flushed.
+        """
         return BlobSink(self._spool, blob_id, is_copy=is_copy)
 
     async def open(
@@ -131,12 +143,13 @@ class BlobFiles:
         from_disk: bool = False,
         is_direct: bool = False,
     ) -> BlobFile:
-        """The local replica, structure verified; ``size_bytes`` and ``crc64``: what the catalog says it must be.
+        """Open the local replica and verify its footer and block table.
 
-        ``from_disk``: what lies in the page cache does not count. ``is_direct``: read past it, for bytes that nobody asks
-        for again soon: they would push out those of clients.
+        ``size_bytes`` and ``crc64`` are the values that the catalog expects. ``from_disk`` evicts
+        the file from the page cache first. ``is_direct`` bypasses the cache, so that data read only
+        once does not evict data that clients use.
 
-        Raises: FileNotFoundError (not here), Corruption, Unavailable (it cannot be read now).
+        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
         """
         opened = await _handed_over(
             self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
@@ -156,9 +169,10 @@ class BlobFiles:
         return OpenedFile(self._disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
 
     async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
-        """A copy of which block ``index`` is sound, also one in quarantine. ``crc64``: of the whole, as the catalog says.
+        """Open any replica, including a quarantined one, whose block ``index`` is intact.
 
-        Raises: FileNotFoundError (there is none), Unavailable (it cannot be read now).
+        ``crc64`` is the catalog's checksum of the whole blob. Raises: FileNotFoundError,
+        Unavailable (the file cannot be read now).
         """
         opened = await _handed_over(self._threads.submit(self._open_any, blob_id, crc64, index))
         return BlobFile(opened, self._threads, blob_id)
@@ -176,32 +190,38 @@ class BlobFiles:
         raise FileNotFoundError(f"blob {blob_id.hex()}: no sound block {index} here")
 
     async def exists(self, blob_id: BlobId) -> bool:
-        """Whether a file of this name is durably here; says nothing of its bytes. Raises: Unavailable, FatalStop."""
+        """Return whether the blob's file durably exists, without verifying it.
+
+        Raises: Unavailable, FatalStop.
+        """
         return await self._threads.submit(self._exists, blob_id)
 
     def _exists(self, blob_id: BlobId) -> bool:
         if not self._disk.exists(blob_path(self._directory, blob_id)):
             return False
-        # A sibling may have died between its rename and its sync of the directory.
+        # Another gateway may have died between its rename and its directory fsync.
         self._sync_names(blob_directory(self._directory, blob_id))
         return True
 
-    # --- many small ones --------------------------------------------------------------------------
+    # --- batches ----------------------------------------------------------------------------------
     async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Those of which no file is here; says nothing of the bytes of the others. Raises: Unavailable."""
+        """Return the blobs that have no file. Nothing is verified. Raises: Unavailable."""
         return await self._threads.submit(self._absent, blob_ids)
 
     def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
 
     async def not_begun(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Those of which nothing is here: no file, and no copy to go on with."""
+        """Return the blobs that have neither a file nor a partial download."""
         return await self._threads.submit(
             lambda: [b for b in self._absent(blob_ids) if not self._begun.has(b)]
         )
 
     async def lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
-        """Whether all bytes of a copy seem to have come, which a resync has yet to check. Raises: Unavailable."""
+        """Return whether a download seems complete but resync has not verified it yet.
+
+        Raises: Unavailable.
+        """
         return await self._threads.submit(self._lacks_only_name, blob_id, size_bytes)
 
     def _lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
@@ -210,26 +230,32 @@ class BlobFiles:
         except OSError as error:
             if shortage := shortage_of(error):
                 raise shortage from error
-            return False  # nobody relies on these files
+            return False  # Nothing depends on partial downloads.
 
     async def without_trace(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """As ``not_begun``, and no bad copy either. The quarantine last: a file may move there meanwhile."""
+        """Return the blobs that have no file, no partial download and no quarantined replica.
+
+        The quarantine is checked last, because a file may move there meanwhile.
+        """
         absent = await self.not_begun(blob_ids)
         return await self._threads.submit(lambda: [b for b in absent if not any(self._bad.of(b))])
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
-        """Those of ``blob_ids`` that are here, sound and not larger than ``bytes_max``, at most one block."""
+        """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
         return await self._bulk.submit(
             read_together, self._disk, self._directory, blob_ids, bytes_max=bytes_max
         )
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
-        """Store all of ``blobs``; when this returns each survives power loss. Raises: DiskFull, FatalStop, Unavailable."""
-        # Nobody looks for these files before they are whole or gone.
+        """Store all of ``blobs`` durably. Raises: DiskFull, FatalStop, Unavailable."""
+        # Finish even if cancelled, so that no later pull sees half-written files.
         await to_its_end(self._bulk.submit(store_together, self._spool, blobs))
 
     def _verify(self, blob_id: BlobId) -> StoredBlob:
-        """Re-read the whole replica, as the disk has it. Raises: FileNotFoundError, Corruption, Unavailable (it cannot be read now)."""
+        """Re-read and verify the whole replica from the disk, bypassing cached pages.
+
+        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
+        """
         opened = self._open(blob_id, from_disk=True)
         try:
             opened.verify_all()
@@ -242,20 +268,24 @@ class BlobFiles:
         )
 
     def copying(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
-        """One copy of a blob at a time: after a change of leaders two ask for it, and the second goes on with the first's."""
+        """Lock blobs against other pulls on this node.
+
+        After a leader change, two pulls may request the same blob. The second one resumes the first
+        one's download.
+        """
         return self._siblings.alone(blob_ids)
 
     # --- quarantine, drop, pins -------------------------------------------------------------------
     async def quarantine(
         self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
     ) -> bool:
-        """Move a bad replica out of the way; ``False`` if it is gone or, read again in full, turns out sound.
+        """Move a corrupt replica to quarantine. Return False if it is missing or turns out valid.
 
-        Raises: Unavailable: it cannot be read now, and stays.
+        The file is verified again first, because a valid replica may have replaced the corrupt one.
 
-        It is read again because a good copy may have replaced the bad one since, and then must stay.
+        Raises: Unavailable if the file cannot be read now; it then stays in place.
         """
-        # Else a slow verdict on the bad copy would move the good one that was brought since.
+        # Without the lock, a slow check of the corrupt file could move its valid replacement.
         async with self.copying((blob_id,)):
             return await to_its_end(self._slow.submit(self._quarantine, blob_id, size_bytes, crc64))
 
@@ -278,29 +308,32 @@ class BlobFiles:
             return False
         except OSError as error:
             raise write_error(error, blob_path(self._directory, blob_id)) from error
-        # The bad copy must not come back under its name after we reported it lost.
+        # The corrupt file must not reappear after a crash once it has been reported lost.
         self._sync_names(blob_directory(self._directory, blob_id))
         return True
 
     async def bad_copies(self) -> list[BadCopy]:
-        """All that lies in quarantine."""
+        """List all quarantined files."""
         return await self._slow.submit(self._bad.copies)
 
     async def renumber_bad(self) -> None:
-        """At the start of a node: bad copies that an older release put away are found, too."""
+        """Renumber the files that an older release quarantined. Runs when the node starts."""
         await self._slow.submit(self._bad.renumber)
 
     async def remove_bad(self, copies: Sequence[BadCopy]) -> None:
-        """Remove from quarantine what nobody needs any more, in the order of ``bad_copies``. Raises: OSError, Unavailable."""
+        """Delete quarantined files, given in the order of ``bad_copies``.
+
+        Raises: OSError, Unavailable.
+        """
         await self._slow.submit(self._bad.remove, copies)
 
     async def drop(self, blob_id: BlobId) -> bool:
-        """Unlink a blob that nothing names any more; ``False`` if a reader pins it. An absent one counts as dropped."""
+        """Unlink an unreferenced blob. Return False if it is pinned, and True if it is gone."""
         return await self._slow.submit(self._drop, blob_id)
 
     def _drop(self, blob_id: BlobId) -> bool:
         path = blob_path(self._directory, blob_id)
-        # By its id: the next attempt finds what this one could not unlink.
+        # The name depends only on the id, so a retry finds a file that could not be unlinked.
         aside = f"{self._spool.temporary_directory}/dropped-{blob_id.hex()}"
         with self._pins.unpinned(blob_id) as unpinned:
             if not unpinned:
@@ -311,10 +344,11 @@ class BlobFiles:
             except OSError as error:
                 if not is_no_space(error) and not isinstance(error, FileNotFoundError):
                     raise write_error(error, aside) from error
-                # No room even for a name, or somebody removed that directory; else the blob is gone already.
+                # There is no space for a new name, the temporary directory was removed, or the blob
+                # is already gone.
                 self._unlink(path)
         if self._disk.exists(aside):
-            self._unlink(aside)  # slow for a large file, so outside the lock
+            self._unlink(aside)  # Unlinking a large file is slow, so it happens outside the lock.
         return True
 
     def _unlink(self, path: str) -> None:
@@ -326,22 +360,24 @@ class BlobFiles:
             raise write_error(error, path) from error
 
     async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
-        """Those of ``blob_ids`` that are here, kept from ``drop`` for 30 s; renew every 5 s."""
+        """Protect the blobs that are present from ``drop`` for 30 s, and return them."""
         return await self._threads.submit(self._pins.pin, blob_ids)
 
     async def remove_expired_pins(self) -> None:
-        """Their files stay until then. Raises: Unavailable."""
+        """Delete the files of expired pins. Raises: Unavailable."""
         await self._slow.submit(self._pins.remove_expired)
 
     # --- scan -------------------------------------------------------------------------------------
     async def inventory(
         self, after: BlobId | None, limit: int, *, comparison: str = ""
     ) -> list[BlobId]:
-        """The first ``limit`` ids above ``after`` in byte order; every one of them is durable by name.
+        """Return the first ``limit`` ids above ``after``. Each has a durable directory entry.
 
-        ``after=None`` scans the directories, later pages are cut from that scan or a newer one: files that came or went
-        since do not show. The scan is dropped with the last page. ``comparison``: a token for pages that several processes
-        of a node may give; no process answers it from a scan of before its first question.
+        ``after=None`` scans the directories. Later pages come from that scan or a newer one, so
+        they do not show later changes. The scan is discarded with the last page.
+
+        ``comparison`` is a token for a listing whose pages may reach different gateways. No gateway
+        uses a scan from before it first saw the token.
         """
         return await self._scanning.submit(self._inventory, after, limit, comparison)
 
@@ -356,27 +392,30 @@ class BlobFiles:
         return page
 
     def _scan(self, name: str) -> _SortedIds:
-        """The ids of one directory. They are spread by their last byte: any directory may contribute to a page."""
+        """List one directory. Ids are spread by their last byte, so a page needs all
+        directories.
+        """
         path = f"{self._directory}/{name}"
         try:
             found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
         except OSError:
-            # A directory that is gone ends the process, one that cannot be read does not.
+            # The fsync stops the process if the directory is missing, but not if it is unreadable.
             self._sync_names(path)
             raise
         joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
-        # On a disk that stalls, 256 syncs take longer than the leader waits: a second attempt has few left.
+        # On a stalling disk, 256 fsyncs outlast the leader's timeout. Skipping unchanged
+        # directories lets a retry finish.
         if joined and self._synced.get(name) != hash(joined):
             self._sync_names(path)
             self._synced[name] = hash(joined)
         return _SortedIds(joined)
 
-    # --- start, space, end ------------------------------------------------------------------------
+    # --- startup, disk space, shutdown ------------------------------------------------------------
     async def remove_leftovers(self) -> int:
-        """Remove what dead processes left half written or half unlinked; how many files. Copies under way are kept.
+        """Clean up the temporary files of dead processes, and return their number.
 
-        Runs at every start of a gateway; what living siblings write is told by their locks. Also makes every name durable
-        that a dead process renamed but did not sync.
+        Every gateway runs this at startup, and recognizes live gateways by their locks. Partial
+        downloads are kept. Renames that a dead process did not sync are made durable.
         """
         return await self._slow.submit(self._remove_leftovers)
 
@@ -388,7 +427,7 @@ class BlobFiles:
         return sum([self._remove_temporary_directory(path, lock) for path, lock in dead])
 
     def _dead_directories(self) -> Iterator[tuple[str, Lock]]:
-        """What processes left that live no more, each locked against siblings that look as well."""
+        """Yield the temporary directories of dead processes, each locked against other gateways."""
         root = f"{self._directory}/{TEMPORARY}"
         for token in self._disk.listing(root):
             path = f"{root}/{token}"
@@ -397,10 +436,10 @@ class BlobFiles:
             try:
                 lock = self._disk.lock(path + ".lock")
             except StartRefused:
-                continue  # its process lives
+                continue  # The owner is alive.
             if self._disk.is_directory(path):
                 yield path, lock
-            else:  # a sibling removed it in this moment
+            else:  # Another gateway has just removed the directory.
                 self._unlink_if_there(path + ".lock")
                 lock.close()
 
@@ -415,29 +454,34 @@ class BlobFiles:
         return len(names)
 
     async def keep_discarding(self) -> None:
-        """For ever, in every process: no other may touch its temporary files while it lives."""
+        """Retry failed unlinks forever. Only the owning process may touch its temporary files."""
         while True:
             await asyncio.sleep(_DISCARD_S)
-            with suppress(MemoryError, Unavailable):  # no thread to be had now
+            with suppress(MemoryError, Unavailable):  # No thread is available now.
                 await self.discard_again()
 
     async def discard_again(self) -> None:
-        """One more attempt at each temporary file that could not be unlinked."""
+        """Retry unlinking each temporary file that could not be removed."""
         spool = self._spool
         for _ in range(len(spool.undiscarded)):
             await self._slow.submit(spool.discard, spool.undiscarded[0])
             spool.undiscarded.popleft()
 
     async def begun(self) -> list[BlobId]:
-        """The blobs of which an interrupted copy is kept."""
+        """List the blobs that have a partial download."""
         return await self._slow.submit(self._begun.blob_ids)
 
     async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
-        """Remove begun copies that nobody went on with since the last call; how many."""
+        """Delete partial downloads that are unchanged since the last call, and return their
+        number.
+        """
         return await self._slow.submit(self._begun.forget_old, but)
 
     def _sync_names(self, directory: str) -> None:
-        """The names in ``directory`` are durable. Raises: FatalStop, also if it is gone; Unavailable (no descriptors)."""
+        """Fsync ``directory``.
+
+        Raises: FatalStop (also if it is missing), Unavailable (no file descriptors).
+        """
         try:
             self._disk.fsync_directory(directory)
         except OSError as error:
@@ -448,17 +492,18 @@ class BlobFiles:
             self._disk.unlink(path)
 
     def free_bytes(self) -> int:
-        """Bytes that this process may still write, the reserve not counted."""
+        """Return the free disk space, excluding the reserve."""
         return max(free_bytes(self._directory) - self._reserve_bytes, 0)
 
     def has_room(self) -> bool:
-        """Whether a new blob is taken: more than the reserve is free."""
+        """Return whether new blobs are accepted, which requires free space beyond the reserve."""
         return not self._reserve_bytes or self.free_bytes() > 0
 
     async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
-        """Those of which a copy is taken also without ``has_room``, by their sizes in bytes.
+        """Return the blobs, given with their sizes, that may be pulled even without ``has_room``.
 
-        It stands in for a bad one in quarantine, whose room comes back then; until that it may have a quarter of the reserve.
+        Such a replica replaces a quarantined one, whose space is freed afterwards. Until then it
+        may use a quarter of the reserve.
         """
         return await self._threads.submit(
             lambda: [blob for blob, size in sizes.items() if self._is_repairable(blob, size)]
@@ -470,22 +515,26 @@ class BlobFiles:
         return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
 
     def _check_space(self, copied: BlobId | None) -> None:
-        """Refuse blobs long before the journal and the catalog on the same disk run out of room."""
+        """Reject blobs well before the journal and the catalog on the same disk run out of
+        space.
+        """
         if not self.has_room() and not (copied and self._is_repairable(copied, 0)):
             raise DiskFull("disk nearly full: only the reserve is left")
 
     def close(self) -> None:
-        """Wait for running work and leave no temporary directory behind. All sinks must be done."""
+        """Wait for running jobs and remove the temporary directory. All sinks must have
+        finished.
+        """
         self._threads.close()
         self._bulk.close()
         self._slow.close()
         self._scanning.close()
-        with closing(self._lock), suppress(FileNotFoundError):  # somebody has made room
+        with closing(self._lock), suppress(FileNotFoundError):  # An operator may have deleted it.
             self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
 
 
 async def _handed_over(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
-    """The result; if the caller is cancelled the thread goes on, and what it opens is closed."""
+    """Await ``opening``. If the caller is cancelled, close the file once the thread opens it."""
     try:
         return await asyncio.shield(opening)
     except asyncio.CancelledError:
@@ -499,7 +548,7 @@ def _close_unwanted(opening: asyncio.Future[OpenedFile]) -> None:
 
 
 class _SortedIds:
-    """Ascending ids in one string of bytes: 16 bytes each instead of 57, for there may be many millions."""
+    """Sorted ids packed into one bytes object, at 16 bytes each instead of 57."""
 
     def __init__(self, joined: bytes) -> None:
         self._joined = joined
@@ -511,6 +560,6 @@ class _SortedIds:
         return BlobId(self._joined[index * _ID_BYTES : (index + 1) * _ID_BYTES])
 
     def above(self, after: BlobId | None) -> Iterator[BlobId]:
-        """All greater than ``after``, one by one."""
+        """Iterate over the ids greater than ``after``."""
         first = 0 if after is None else bisect_right(self, after)
         return (self[index] for index in range(first, len(self)))

@@ -1,11 +1,13 @@
-"""The bytes of a blob file: body, block table, footer. Pure.
+"""The format of a blob file: body, block table and footer. Pure.
 
 ``body | table: CRC64NVME of each 1 MiB block (8 each) | footer (56)``
 
-The footer's last checksum covers table, id, length and the checksum of the whole, so a file that is truncated, extended, stored
-under another id or mixed from two writes shows before any byte of its body is trusted. Everything that describes the body stands
-behind it: the length of a stream is not known when it begins, and the body's blocks lie at multiples of 1 MiB, as direct I/O
-wants them. All integers are big-endian.
+The footer's last checksum covers the table, the id, the length and the checksum of the whole body.
+A file that is truncated, extended, stored under another id or mixed from two writes is therefore
+detected before its body is used.
+
+The metadata follows the body for two reasons: a stream's length is unknown at its start, and direct
+I/O needs the blocks at multiples of 1 MiB. All integers are big-endian.
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ Buffer = bytes | bytearray | memoryview
 FORMAT_VERSION: Final = 1
 BLOB_ID_BYTES: Final = 16
 
-# magic, version, reserved, block bytes, blob id, body bytes, CRC64 of the body, CRC64 of table and all fields before
+# Fields: magic, version, reserved, block size, blob id, body size, CRC64 of the body, and CRC64 of
+# the table and all preceding fields.
 _FOOTER: Final = struct.Struct(">8sHHI16sQQQ")
 _MAGIC: Final = b"SOSBLOB\n"
 FOOTER_BYTES: Final = _FOOTER.size
@@ -36,7 +39,7 @@ _SEAL_BYTES: Final = 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BlobLayout:
-    """What a footer says about its file."""
+    """The body size and checksum that a footer records."""
 
     size_bytes: int
     crc64: int
@@ -51,34 +54,34 @@ class BlobLayout:
 
 
 def block_count(size_bytes: int) -> int:
-    """How many blocks a body of ``size_bytes`` has; the last may be short, an empty body has none."""
+    """Return the number of blocks in a body. The last may be short, and an empty body has none."""
     return -(-size_bytes // BLOCK_BYTES)
 
 
 def block_size(size_bytes: int, index: int) -> int:
-    """Length of block ``index`` of a body of ``size_bytes``."""
+    """Return the length of block ``index`` in a body of ``size_bytes``."""
     return min(BLOCK_BYTES, size_bytes - index * BLOCK_BYTES)
 
 
 def file_bytes(size_bytes: int) -> int:
-    """Length of the whole file of a body of ``size_bytes``."""
+    """Return the file size for a body of ``size_bytes``."""
     return size_bytes + 8 * block_count(size_bytes) + FOOTER_BYTES
 
 
 class BlockChecksums:
-    """Checksums of each block and of the whole, taken while the body streams by in pieces of any size."""
+    """Computes the per-block and whole-body checksums from pieces of any size."""
 
     __slots__ = ("_block", "_block_bytes", "_table", "_whole", "size_bytes")
 
     def __init__(self) -> None:
         self.size_bytes = 0
         self._table: array[int] = array("Q")
-        self._whole = 0  # of all full blocks
+        self._whole = 0  # The checksum of all completed blocks.
         self._block = 0
         self._block_bytes = 0
 
     def update(self, data: Buffer, crc: int | None = None) -> None:
-        """Take the next piece. ``crc``: its CRC64NVME if the caller has it; pieces inside one block are then not read again."""
+        """Add the next piece. Passing its CRC64NVME saves rereading a piece within one block."""
         count = len(data)
         if crc is not None and self._block_bytes + count <= BLOCK_BYTES:
             self._add(crc, count)
@@ -106,21 +109,21 @@ class BlockChecksums:
         self._block = self._block_bytes = 0
 
     def finish(self) -> array[int]:
-        """The table; call once, after the last piece. ``crc64`` and ``size_bytes`` are then final."""
+        """Return the block table. Call this once, after the last piece."""
         if self._block_bytes:
             self._close_block()
         return self._table
 
     @property
     def crc64(self) -> int:
-        """CRC64NVME of everything taken so far."""
+        """The CRC64NVME of all data so far."""
         if self._block_bytes:
             return combine_crc64nvme(self._whole, self._block, self._block_bytes)
         return self._whole
 
 
 def encode_tail(blob_id: BlobId, checksums: BlockChecksums) -> bytes:
-    """Table and footer that close the file whose body ``checksums`` saw."""
+    """Encode the table and footer for the body that ``checksums`` has seen."""
     assert len(blob_id) == BLOB_ID_BYTES
     table = _table_to_bytes(checksums.finish())
     fields = (
@@ -137,9 +140,9 @@ def encode_tail(blob_id: BlobId, checksums: BlockChecksums) -> bytes:
 
 
 def decode_footer(footer: Buffer, blob_id: BlobId, actual_file_bytes: int) -> BlobLayout:
-    """What ``footer`` says, once id and length agree with the file it was read from. Its seal is checked by ``decode_table``.
+    """Decode ``footer``, and check its id and length against the file.
 
-    Raises: Corruption.
+    ``decode_table`` verifies the footer's own checksum. Raises: Corruption.
     """
     if len(footer) != FOOTER_BYTES:
         raise Corruption(f"blob {blob_id.hex()}: the file is too short for a footer")
@@ -158,7 +161,7 @@ def decode_footer(footer: Buffer, blob_id: BlobId, actual_file_bytes: int) -> Bl
 
 
 def decode_table(table: Buffer, footer: Buffer, blob_id: BlobId) -> Sequence[int]:
-    """The checksum of each block, once table and footer agree with each other. Raises: Corruption."""
+    """Verify table and footer, and return each block's checksum. Raises: Corruption."""
     view = memoryview(footer)
     seal = int.from_bytes(view[-_SEAL_BYTES:], "big")
     if crc64nvme(view[:-_SEAL_BYTES], crc64nvme(table)) != seal:
@@ -171,13 +174,16 @@ def decode_table(table: Buffer, footer: Buffer, blob_id: BlobId) -> Sequence[int
 
 
 def check_block(data: Buffer, table: Sequence[int], index: int, blob_id: BlobId) -> None:
-    """Raises: Corruption unless ``data`` is block ``index`` of the body that ``table`` describes."""
+    """Raise Corruption unless ``data`` matches entry ``index`` of ``table``."""
     if crc64nvme(data) != table[index]:
         raise Corruption(f"blob {blob_id.hex()}: block {index} fails its checksum")
 
 
 def decode_small(content: Buffer, blob_id: BlobId) -> tuple[memoryview, int]:
-    """The body of a whole file of one block, verified, and its CRC64NVME. Raises: Corruption, also for any other file."""
+    """Verify a whole single-block file, and return its body and CRC64NVME.
+
+    Raises: Corruption, also if the file has another number of blocks.
+    """
     view = memoryview(content)
     footer = view[-FOOTER_BYTES:]
     size_bytes = decode_footer(footer, blob_id, len(view)).size_bytes

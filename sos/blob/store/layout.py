@@ -1,13 +1,14 @@
-"""Names inside the blob directory.
+"""The layout of the blob directory.
 
-``00`` .. ``ff``   blobs: one file each, named by the id in hex, in the directory of the id's last byte
-``tmp/TOKEN/``     what one process is writing or unlinking; ``tmp/TOKEN.lock`` is held while that process lives
-``begun/``         copies that were interrupted, see ``begun.py``
-``quarantine/``    replicas that failed their checks, see ``quarantine.py``
-``pins/``          readers' pins, see ``pins.py``
+- ``00`` .. ``ff``: one file per blob, named by the id in hex, under the id's last byte.
+- ``tmp/TOKEN/``: files that one process is writing or unlinking. The process holds
+  ``tmp/TOKEN.lock`` while it lives.
+- ``begun/``: partial downloads (``partial``).
+- ``quarantine/``: corrupt replicas (``quarantine``).
+- ``pins/``: the pins of readers (``sos.blob.rpc.pins``).
 
-The 256 directories are made at formation, not on demand: a new directory would need its parent fsynced within a write (and
-two levels, 65,536 of them, took 3.5 s and 258 MiB).
+The 256 directories are created at formation, because creating one on demand would add an fsync of
+its parent to a write. Two levels (65,536 directories) would cost seconds and 258 MiB.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ _NAME_LENGTH: Final = 2 * BLOB_ID_BYTES
 
 
 def prepare_directories(directory: str, disk: Disk | None = None) -> None:
-    """Make and fsync every directory that a blob write needs; may be repeated after a crash in the middle.
+    """Create and fsync all subdirectories of ``directory``. This is idempotent.
 
-    ``directory`` itself exists. Raises: OSError, DiskFull, FatalStop.
+    Raises: OSError, DiskFull, FatalStop.
     """
     disk = disk or SystemDisk()
     for name in (TEMPORARY, QUARANTINE, PINS, BEGUN, *FAN_OUT):
@@ -40,18 +41,18 @@ def prepare_directories(directory: str, disk: Disk | None = None) -> None:
 
 
 def blob_directory(directory: str, blob_id: BlobId) -> str:
-    """The directory that holds the file of ``blob_id``."""
+    """Return the directory that holds the file of ``blob_id``."""
     assert len(blob_id) == BLOB_ID_BYTES
     return f"{directory}/{FAN_OUT[blob_id[-1]]}"
 
 
 def blob_path(directory: str, blob_id: BlobId) -> str:
-    """The file of ``blob_id``."""
+    """Return the path of the file of ``blob_id``."""
     return f"{blob_directory(directory, blob_id)}/{blob_id.hex()}"
 
 
 def blob_id_of_name(name: str) -> BlobId | None:
-    """The id that a file name stands for; ``None`` for a name that is not ours."""
+    """Parse a file name as a blob id. Return None for any other name."""
     if len(name) != _NAME_LENGTH or name != name.lower():
         return None
     try:

@@ -1,6 +1,7 @@
-"""What a resync had copied of a blob when its process or all sources ended: the next attempt goes on there.
+"""Keeps the partial downloads of interrupted resync pulls, so that the next pull can resume.
 
-Nothing is synced. After a power loss the bytes may be others: whoever goes on compares the whole with the catalog.
+These files are not synced, and a power loss may corrupt them. The pull that resumes one must verify
+the whole blob against the catalog.
 """
 
 from __future__ import annotations
@@ -15,63 +16,71 @@ from sos.host.disk import Disk
 
 
 class DamagedCopy(Corruption):
-    """What an earlier attempt left is not what it wrote; it is gone now, and a new attempt begins at the beginning."""
+    """A partial download was corrupt and has been discarded. The pull must start over."""
 
 
 def copy_name(new_name: str, blob_id: BlobId) -> str:
-    """The temporary name of a copy under way: whoever finds it knows what it was to become."""
+    """Return the temporary name of a download. It includes the blob id, for crash recovery."""
     return f"{new_name}.{blob_id.hex()}"
 
 
 class BegunCopies:
-    """The directory of such files, shared by the processes of a node."""
+    """The directory of partial downloads, which all gateways of a node share."""
 
     def __init__(self, disk: Disk, directory: str, *, has_room: Callable[[], bool]) -> None:
-        """``directory``: that of all blobs. ``has_room``: a full disk needs the space for something else."""
+        """``directory`` is the blob directory. Nothing is kept while ``has_room`` is false."""
         self._disk = disk
         self._directory = directory
         self._has_room = has_room
         self._seen: frozenset[tuple[str, int]] = frozenset()
 
     def put_aside(self, path: str) -> bool:
-        """Keep the temporary file ``path`` if it is a copy under way that is worth it; else it stays, to be removed. Raises: OSError."""
+        """Move the temporary file ``path`` here if it is a useful partial download.
+
+        Otherwise return False and leave the file for the caller to remove. Raises: OSError.
+        """
         blob_id = blob_id_of_name(path.rpartition(".")[2])
         if blob_id is None or not self._has_room():
             return False
         kept = self._path(blob_id.hex())
-        size_bytes = self._size(path)  # none, if there was no descriptor to make it with
+        # The file is missing if no descriptor was available to create it.
+        size_bytes = self._size(path)
         is_here = self._disk.exists(blob_path(self._directory, blob_id))
         if is_here or not size_bytes or size_bytes < self._size(kept):
             return False
         return self._moves(path, kept)
 
     def has(self, blob_id: BlobId) -> bool:
-        """Whether anything is kept of ``blob_id``."""
+        """Return whether ``blob_id`` has a partial download."""
         return self._disk.exists(self._path(blob_id.hex()))
 
     def has_all(self, blob_id: BlobId, size_bytes: int) -> bool:
-        """Whether a file without its name is as long as the blob: kept here, or taken by a process. Raises: OSError."""
+        """Return whether a download, kept here or in progress, has reached the blob's size.
+
+        Raises: OSError.
+        """
         if self._size(self._path(blob_id.hex())) >= size_bytes:
             return True
         root, ending = f"{self._directory}/{TEMPORARY}", copy_name("", blob_id)
         for token in self._disk.listing(root):
-            with suppress(FileNotFoundError, NotADirectoryError):  # a lock, or its process ended
+            # The entry is a lock file, or its process has exited.
+            with suppress(FileNotFoundError, NotADirectoryError):
                 names = [n for n in self._disk.listing(f"{root}/{token}") if n.endswith(ending)]
                 if any(self._size(f"{root}/{token}/{name}") >= size_bytes for name in names):
                     return True
         return False
 
     def take(self, blob_id: BlobId, path: str) -> bool:
-        """Give what is kept of ``blob_id`` the name ``path``; one of several that ask gets it."""
+        """Rename the partial download of ``blob_id`` to ``path``. Only one caller succeeds."""
         return self.has(blob_id) and self._moves(self._path(blob_id.hex()), path)
 
     def blob_ids(self) -> list[BlobId]:
-        """Those of which anything is kept. Raises: OSError."""
+        """List the blobs that have a partial download. Raises: OSError."""
         found = map(blob_id_of_name, self._disk.listing(f"{self._directory}/{BEGUN}"))
         return [blob_id for blob_id in found if blob_id is not None]
 
     def forget_old(self, but: Collection[BlobId]) -> int:
-        """Remove what was here as it is at the last call, too: nobody goes on with it. How many files."""
+        """Delete the files that are unchanged since the last call, and return their number."""
         names = self._disk.listing(f"{self._directory}/{BEGUN}")
         found = frozenset((name, self._size(self._path(name))) for name in names)
         old = {
@@ -82,7 +91,7 @@ class BegunCopies:
             try:
                 self._disk.unlink(self._path(name))
             except FileNotFoundError:
-                continue  # taken in this moment
+                continue  # A pull has just resumed this file.
         return len(old)
 
     def _path(self, name: str) -> str:
@@ -95,7 +104,7 @@ class BegunCopies:
             return 0
 
     def _moves(self, old: str, new: str) -> bool:
-        """Whether a file has another name now. Nobody relies on these files, so no error matters."""
+        """Rename a file and return whether that worked. Nothing depends on these files."""
         try:
             self._disk.rename(old, new)
         except OSError:

@@ -1,7 +1,10 @@
-"""Copies that failed their checks. One may be the last that has some block of its blob: nothing is removed here without a word from
-whoever knows the catalog (``workers/gc``).
+"""The quarantine directory for corrupt replicas.
 
-Files ``NUMBER.ID``: the bad copies of one blob are numbered from 1, without a gap, and so found without a look at all others.
+A corrupt replica may hold the last intact version of some block. Only ``sos.workers.gc``, which
+consults the catalog, decides to delete one.
+
+Files are named ``NUMBER.ID``. The files of one blob are numbered from 1 without gaps, so they can
+be found without listing the directory.
 """
 
 from __future__ import annotations
@@ -17,24 +20,25 @@ from sos.host.disk import Disk
 
 
 class BadCopy(NamedTuple):
-    """A file in quarantine."""
+    """A quarantined file."""
 
     blob: BlobId
     name: str
 
 
 class Quarantine:
-    """That directory, shared by the processes of a node. Blocking."""
+    """The quarantine directory, which all gateways of a node share. All methods block."""
 
     def __init__(self, disk: Disk, directory: str) -> None:
-        """``directory``: that of all blobs."""
+        """``directory`` is the blob directory."""
         self._disk = disk
         self._blobs = directory
         self._directory = f"{directory}/{QUARANTINE}"
 
     def take(self, blob_id: BlobId) -> None:
         """Move the file of ``blob_id`` here. Raises: FileNotFoundError, OSError, FatalStop."""
-        if not self._disk.exists(self._directory):  # an operator has saved it, or made room
+        # An operator may have moved or deleted the directory.
+        if not self._disk.exists(self._directory):
             with suppress(FileExistsError):
                 self._disk.mkdir(self._directory)
             self._disk.fsync_directory(self._blobs)
@@ -43,14 +47,14 @@ class Quarantine:
         self._disk.fsync_directory(self._directory)
 
     def of(self, blob_id: BlobId) -> Iterator[str]:
-        """The files of one blob."""
+        """Iterate over the quarantined files of one blob."""
         return takewhile(self._disk.exists, self._paths(blob_id))
 
     def _paths(self, blob_id: BlobId) -> Iterator[str]:
         return (f"{self._directory}/{number:08d}.{blob_id.hex()}" for number in count(1))
 
     def copies(self) -> list[BadCopy]:
-        """All that is here; of one blob the last comes first, for removal in this order leaves no gap."""
+        """List all files, highest number first, so that deleting in this order leaves no gaps."""
         found = []
         names = self._disk.listing(self._directory) if self._disk.exists(self._directory) else []
         for name in reversed(names):
@@ -60,7 +64,10 @@ class Quarantine:
         return found
 
     def renumber(self) -> None:
-        """Close gaps: an older release counted through all blobs. What cannot be renamed now stays as it is."""
+        """Close the gaps left by an older release, which used one counter for all blobs.
+
+        A file that cannot be renamed keeps its name.
+        """
         paths: dict[BlobId, Iterator[str]] = {}
         for blob, name in reversed(self.copies()):
             path = next(paths.setdefault(blob, self._paths(blob)))
@@ -69,6 +76,6 @@ class Quarantine:
                     self._disk.rename(f"{self._directory}/{name}", path)
 
     def remove(self, copies: Sequence[BadCopy]) -> None:
-        """Raises: OSError."""
+        """Delete quarantined files. Raises: OSError."""
         for copy in copies:
             self._disk.unlink(f"{self._directory}/{copy.name}")

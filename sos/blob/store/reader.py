@@ -1,4 +1,4 @@
-"""A blob file opened for reading: no byte leaves before the checksum of its block was found right."""
+"""Reads blob files. No byte is returned before the checksum of its block is verified."""
 
 from __future__ import annotations
 
@@ -23,17 +23,20 @@ from sos.blob.store.format import (
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk, File, SystemFile, is_disk_fault
 
-# One block: read by one call, in the job that opens.
+# A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
-_TAIL_BYTES: Final = 8 * KIB  # read first: table and footer of up to 1 GiB
+_TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
 
 
 class Unreadable(Unavailable):
-    """The file is there and cannot be read as things stand, as with another owner: that says nothing of its bytes."""
+    """The file exists but cannot be read, for example due to permissions. It may be intact."""
 
 
 def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memoryview:
-    """As ``pread``, into memory that is used again; ``is_direct``: past the page cache. Raises: OSError."""
+    """Like ``pread``, into a pooled buffer. ``is_direct`` bypasses the page cache.
+
+    Raises: OSError.
+    """
     if not isinstance(file, SystemFile):
         return memoryview(file.pread(count, offset))
     if is_direct:
@@ -46,7 +49,7 @@ def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memo
 
 
 class OpenedFile:
-    """The blocking half: an open, structurally sound blob file. Its methods run in threads."""
+    """An open blob file with a verified footer and table. Its methods block and run in threads."""
 
     __slots__ = ("_blob_id", "_file", "_is_direct", "_table", "layout", "only_block")
 
@@ -59,14 +62,15 @@ class OpenedFile:
         from_disk: bool = False,
         is_direct: bool = False,
     ) -> None:
-        """``from_disk``: what lies in the page cache does not count; a scrub asks for the sectors.
-        ``is_direct``: blocks are read past the page cache, which stays as it is.
+        """``from_disk`` evicts cached pages first, so that scrub reads the actual sectors.
 
-        Raises: FileNotFoundError, Corruption, Unavailable (no descriptors, no memory), Unreadable.
+        ``is_direct`` bypasses the page cache and leaves it unchanged.
+
+        Raises: FileNotFoundError, Corruption, Unavailable (no descriptors or memory), Unreadable.
         """
         self._blob_id = blob_id
         self._is_direct = is_direct
-        self.only_block: memoryview | None = None  # the body of a file of one block, verified
+        self.only_block: memoryview | None = None  # The verified body of a single-block file.
         try:
             self._file: File = disk.open(path)
         except FileNotFoundError:
@@ -93,7 +97,7 @@ class OpenedFile:
             tail = memoryview(self._file.pread(size - start, start))
         self.layout = decode_footer(tail[-FOOTER_BYTES:], self._blob_id, start + len(tail))
         table_start = self.layout.size_bytes - start
-        if table_start < 0:  # a table of more than 1,000 blocks
+        if table_start < 0:  # The table has more than about 1,000 entries.
             table_bytes = self.layout.table_bytes
             table = memoryview(self._file.pread(table_bytes, self.layout.size_bytes))
         else:
@@ -110,7 +114,7 @@ class OpenedFile:
         return self._table
 
     def read_block(self, index: int) -> memoryview:
-        """Block ``index``, verified. Raises: Corruption."""
+        """Read and verify block ``index``. Raises: Corruption."""
         if self.only_block is not None:
             assert index == 0
             return self.only_block
@@ -125,7 +129,7 @@ class OpenedFile:
         return data
 
     def verify_all(self) -> None:
-        """Read every block, and check that the blocks make up the whole. Raises: Corruption."""
+        """Verify every block and the checksum of the whole body. Raises: Corruption."""
         whole = 0
         for index in range(self.layout.block_count):
             count = len(self.read_block(index))
@@ -134,7 +138,7 @@ class OpenedFile:
             raise Corruption(f"blob {self._blob_id.hex()}: the blocks are not the whole")
 
     def drop_cache(self) -> None:
-        """Take the file out of memory."""
+        """Evict the file from the page cache."""
         self._file.drop_cache()
 
     def close(self) -> None:
@@ -142,7 +146,7 @@ class OpenedFile:
 
 
 class BlobFile:
-    """An open replica. It stays readable after ``drop``; close it, or use it as ``async with``."""
+    """An open replica, which stays readable after ``drop``. Close it, or use ``async with``."""
 
     __slots__ = ("_opened", "_threads", "blob_id", "block_count", "crc64", "size_bytes")
 
@@ -162,23 +166,23 @@ class BlobFile:
         self.close()
 
     def block_crc(self, index: int) -> int:
-        """CRC64NVME of block ``index`` as the sound table tells it."""
+        """Return the CRC64NVME of block ``index`` from the verified table."""
         return self._opened.table[index]
 
     def start_read(self, index: int) -> asyncio.Future[memoryview]:
-        """Begin to read and verify block ``index`` in a thread."""
+        """Start reading and verifying block ``index`` in a thread."""
         return self._threads.submit(self._opened.read_block, index)
 
     async def read_block(self, index: int) -> memoryview:
-        """Block ``index``, verified. Raises: Corruption."""
+        """Read and verify block ``index``. Raises: Corruption."""
         if self._opened.only_block is not None:
             return self._opened.only_block
         return await self.start_read(index)
 
     async def read_blocks(self, first: int, stop: int) -> AsyncGenerator[memoryview, None]:
-        """Whole verified blocks ``[first, stop)``. Raises: Corruption.
+        """Yield the verified blocks ``[first, stop)``. Raises: Corruption.
 
-        From the second on the next one is read while this one is used; but many look at the first alone.
+        Read-ahead starts with the second block, because many callers use only the first.
         """
         if first >= stop:
             return
@@ -197,11 +201,13 @@ class BlobFile:
             yield await ahead
         finally:
             ahead.cancel()
-            # Its error has this frame in its traceback: a cycle, in which the blocks would stay.
+            # The future's traceback references this frame, a cycle that would keep blocks alive.
             del ahead
 
     async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
-        """Verified bytes of ``[start, stop)``; only the blocks that it touches are read. Raises: Corruption."""
+        """Yield the verified bytes ``[start, stop)``, reading only their blocks. Raises:
+        Corruption.
+        """
         assert 0 <= start <= stop <= self.size_bytes
         if start == stop:
             return
@@ -215,12 +221,15 @@ class BlobFile:
             await blocks.aclose()
 
     def close(self) -> None:
-        """Give the descriptor back; a read under way ends by itself."""
+        """Close the file. A read in progress finishes by itself."""
         self._opened.close()
 
 
 def read_error(error: OSError, blob_id: BlobId) -> Exception:
-    """What an OSError on the read path means. This copy is bad only if the disk says so: it may be the last one."""
+    """Translate an OSError from a read.
+
+    Only a disk fault counts as corruption, because this replica may be the last one.
+    """
     told = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
     if is_disk_fault(error):
         return Corruption(told)

@@ -1,8 +1,8 @@
-"""Re-reads whole replicas from the disk: is each the blob that the catalog names, to the last byte?
+"""Verifies whole replicas against the catalog's size and checksum, for scrub.
 
-Past the page cache: a copy that sits in memory would pass while its sectors rot. In slices, so that whoever paces
-the reading decides before each one. Blocking; ``ReplicaChecker`` runs it in threads of its own, for a
-re-read of a terabyte must not stand in the way of a request.
+Cached pages are evicted first, because they would hide corrupt sectors. Large replicas are read in
+slices, so that the caller can throttle between them. ``ReplicaChecker`` runs the blocking functions
+in dedicated threads, so that scrub does not delay requests.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from sos.blob.store.reader import OpenedFile, Unreadable
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk, SystemDisk
 
-SLICE_BYTES: Final = 4 * MIB  # read without a pause: 40 ms of a slow disk
-# Small replicas checked in one job of a thread: a job costs 0.1 ms by itself.
+SLICE_BYTES: Final = 4 * MIB  # The most that is read without a pause: 40 ms on a slow disk.
+# The most small replicas per thread job. Each job has an overhead of 0.1 ms.
 _GROUP_MAX: Final = 64
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expected:
-    """A blob as the catalog describes it."""
+    """A blob's id, size and checksum, as the catalog records them."""
 
     blob_id: BlobId
     size_bytes: int
@@ -37,17 +37,17 @@ class Expected:
 
 
 class State(Enum):
-    """What a replica was found to be."""
+    """The outcome of verifying a replica."""
 
     SOUND = "sound"
     MISSING = "missing"
     DAMAGED = "damaged"
-    UNREADABLE = "unreadable"  # as things stand: says nothing of its bytes
+    UNREADABLE = "unreadable"  # The file cannot be read now, but may be intact.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Checked:
-    """One replica that was read to its end, or as far as it went. ``why`` is empty for a sound one."""
+    """The result for one replica. ``why`` is empty if the replica is valid."""
 
     expected: Expected
     state: State
@@ -57,9 +57,9 @@ class Checked:
 def check_slices(
     disk: Disk, directory: str, expected: Expected, slice_bytes: int = SLICE_BYTES
 ) -> Generator[int, None, None]:
-    """Read one replica, yielding how many bytes each slice had. Blocking.
+    """Verify one replica, yielding the size of each slice. This blocks.
 
-    Raises: FileNotFoundError (not here), Corruption, Unreadable, Unavailable (no descriptors, no memory).
+    Raises: FileNotFoundError, Corruption, Unreadable, Unavailable (no descriptors or memory).
     """
     blob_id = expected.blob_id
     opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id, from_disk=True)
@@ -80,13 +80,13 @@ def check_slices(
             raise Corruption(f"blob {blob_id.hex()}: the blocks are not the whole")
         yield done
     finally:
-        if expected.size_bytes > BLOCK_BYTES:  # small ones are likely to be asked for
+        if expected.size_bytes > BLOCK_BYTES:  # Small blobs stay cached for clients.
             opened.drop_cache()
         opened.close()
 
 
 def check_replica(disk: Disk, directory: str, expected: Expected) -> Checked:
-    """Read one replica to its end. Blocking. Raises: Unavailable (no descriptors, no memory)."""
+    """Verify one whole replica. This blocks. Raises: Unavailable (no descriptors or memory)."""
     try:
         for _ in check_slices(disk, directory, expected):
             pass
@@ -96,7 +96,7 @@ def check_replica(disk: Disk, directory: str, expected: Expected) -> Checked:
 
 
 def not_sound(expected: Expected, error: FileNotFoundError | Corruption | Unreadable) -> Checked:
-    """What ``check_slices`` found."""
+    """Convert an error from ``check_slices`` to a result."""
     if isinstance(error, FileNotFoundError):
         return Checked(expected=expected, state=State.MISSING, why="the file is missing")
     state = State.DAMAGED if isinstance(error, Corruption) else State.UNREADABLE
@@ -104,7 +104,7 @@ def not_sound(expected: Expected, error: FileNotFoundError | Corruption | Unread
 
 
 class ReplicaChecker:
-    """Checks replicas of one blob directory in threads of its own."""
+    """Verifies the replicas of one blob directory in dedicated threads."""
 
     def __init__(self, directory: str, threads: DiskThreads, *, disk: Disk | None = None) -> None:
         self._directory = directory
@@ -112,14 +112,14 @@ class ReplicaChecker:
         self._disk = disk or SystemDisk()
 
     async def check(self, group: Sequence[Expected]) -> list[Checked]:
-        """Each of ``group``, in one job. Raises: Unavailable (no descriptors, no memory)."""
+        """Verify ``group`` in one thread job. Raises: Unavailable (no descriptors or memory)."""
         return await self._threads.submit(self._check_all, group)
 
     def _check_all(self, group: Sequence[Expected]) -> list[Checked]:
         return [check_replica(self._disk, self._directory, expected) for expected in group]
 
     async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
-        """One replica in slices, as ``check_slices``: nothing is read before the next is asked for."""
+        """Run ``check_slices`` in a thread. Each slice is read only when it is requested."""
         reading = check_slices(self._disk, self._directory, expected)
         try:
             while (count := await self._threads.submit(next, reading, None)) is not None:
@@ -129,7 +129,7 @@ class ReplicaChecker:
 
 
 def groups(records: Sequence[Expected]) -> Iterator[list[Expected]]:
-    """``records`` in order, cut into what one job reads: many small ones, or one large one."""
+    """Split ``records``, in order, into thread jobs of many small blobs or one large blob."""
     group: list[Expected] = []
     size_bytes = 0
     for record in records:

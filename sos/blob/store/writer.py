@@ -1,4 +1,4 @@
-"""One blob on its way to the disk: pieces in, a durable file out, or nothing at all."""
+"""Writes one blob to the local disk. The result is a durable file or no file at all."""
 
 from __future__ import annotations
 
@@ -24,21 +24,23 @@ from sos.blob.store.partial import BegunCopies, DamagedCopy, copy_name
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk, File
 
-FLUSH_BYTES: Final = 1 * MIB  # smaller bodies are written, synced and renamed in one thread job
-QUEUED_BYTES_MAX: Final = 4 * MIB  # beyond that ``write`` waits for the disk
-# Held by all bodies: from here on each writes what it has. Else many would hold less than FLUSH_BYTES each, and wait for
-# memory: on the smallest machine from 16 MiB on (``room.py``).
+FLUSH_BYTES: Final = 1 * MIB  # A smaller body is written, synced and renamed in one thread job.
+QUEUED_BYTES_MAX: Final = 4 * MIB  # Above this, ``write`` waits for the disk.
+# Once all bodies together buffer this much, each flushes immediately. Otherwise many bodies could
+# each hold less than FLUSH_BYTES and wait for memory forever, which on the smallest machine would
+# happen at 16 MiB (``sos.blob.memory_budget``).
 _SCARCE_BYTES: Final = 8 * MIB
-# A copy syncs each block, or the next sync of a client's write has to empty the disk's cache of it. Once the disk has not
-# kept up, so much goes without (docs/decisions/0101).
+# A resync replica syncs each block, because the next fsync of a client's write would otherwise have
+# to flush it from the disk's cache. When the disk falls behind, this many bytes are written without
+# syncing.
 _UNSYNCED_BYTES: Final = 64 * MIB
-# A block that is here costs that part of the turns of one that is copied.
+# Rereading a block of a partial download costs this fraction of its size in rate-limit tokens.
 _READ_AGAIN_SHARE: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredBlob:
-    """A blob that is durable on this disk. ``crc64``: CRC64NVME of the whole, raw."""
+    """A blob that is durable on the local disk. ``crc64`` is its CRC64NVME, as 8 raw bytes."""
 
     blob_id: BlobId
     size_bytes: int
@@ -47,33 +49,34 @@ class StoredBlob:
 
 @runtime_checkable
 class DirectDisk(Protocol):
-    """A disk that can write past the page cache.
+    """A disk that supports direct I/O.
 
-    A large body costs 0.15 instead of 0.5 to 2.9 s of CPU a GiB that way (three replicas of everything push each other out of
-    the cache, and its pages must be found, copied to and written back), and its pace is even: 12 writers of 16 MiB kept
-    1,100 MiB/s where the cache fell to 160.
+    Direct I/O writes a large body with a fraction of the CPU time, because no cache pages have to
+    be allocated, filled and written back. Its throughput also stays steady when the page cache is
+    under pressure.
     """
 
     def open_direct(self, path: str) -> File | None:
-        """``None``: this file system cannot."""
+        """Open ``path`` for direct I/O, or return None if the file system does not support it."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spool:
-    """What the sinks of one process share."""
+    """The resources that all sinks of one process share."""
 
     disk: Disk
     directory: str
     temporary_directory: str
     threads: DiskThreads
     new_name: Callable[[], str]
-    check_space: Callable[[BlobId | None], None]  # for a copy of that one; raises DiskFull
+    # Takes the blob id for a resync replica, otherwise None. Raises DiskFull.
+    check_space: Callable[[BlobId | None], None]
     begun: BegunCopies
     undiscarded: deque[str] = field(default_factory=deque)
 
     def discard(self, path: str) -> None:
-        """Unlink a temporary file, in any thread; one that stays is kept in ``undiscarded``."""
+        """Unlink a temporary file, from any thread. On failure, queue it in ``undiscarded``."""
         try:
             self.disk.unlink(path)
         except FileNotFoundError:
@@ -83,14 +86,16 @@ class Spool:
 
 
 class BlobSink:
-    """Writes one blob. Use as ``async with``: leaving before ``commit`` removes everything, also after an error.
+    """Writes one blob. Leaving the ``async with`` block before ``commit`` discards the data.
 
-    Of a copy (``is_copy``) that ends early for want of a source, what was written is kept for ``go_on``.
+    If a resync replica (``is_copy``) is cancelled or loses its source, its data is kept for
+    ``go_on``.
 
-    Not for use by two tasks at once. Pieces are kept by reference until written: do not change a buffer after ``write``.
+    Only one task may use a sink at a time. Pieces are held by reference until they are written, so
+    a buffer must not change after ``write``.
     """
 
-    unsent_bytes: Final = 0  # ``lane.Target``: nothing here waits for another node
+    unsent_bytes: Final = 0  # A local sink buffers nothing for a peer.
 
     def __init__(self, spool: Spool, blob_id: BlobId, *, is_copy: bool = False) -> None:
         self._spool = spool
@@ -99,10 +104,10 @@ class BlobSink:
         self._checksums = BlockChecksums()
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
-        self._syncs_from = FLUSH_BYTES  # the size from which a copy's writes are synced
+        self._syncs_from = FLUSH_BYTES  # The size from which a resync replica syncs each block.
         self._job: asyncio.Future[None] | None = None
         self._error: BaseException | None = None
-        # Used by one thread job at a time:
+        # Only one thread job at a time uses the following fields.
         self._file: File | None = None
         self._direct: File | None = None
         self._temporary = ""
@@ -111,12 +116,12 @@ class BlobSink:
 
     @property
     def size_bytes(self) -> int:
-        """Bytes taken so far."""
+        """The number of bytes accepted so far."""
         return self._checksums.size_bytes
 
     @property
     def crc64(self) -> bytes:
-        """CRC64NVME of the bytes taken so far, raw."""
+        """The CRC64NVME of the bytes accepted so far, as 8 raw bytes."""
         return self._checksums.crc64.to_bytes(8, "big")
 
     async def __aenter__(self) -> Self:
@@ -133,9 +138,12 @@ class BlobSink:
             await self.abort(keeps=self._is_copy and ended_early)
 
     async def go_on(self, size_bytes: int, throttle: Throttle) -> int:
-        """Begin with what an earlier copy of the blob, of ``size_bytes``, left here; how many bytes: all, or whole blocks.
+        """Resume a partial download of a blob of ``size_bytes``, and return the bytes kept.
 
-        They are read again, but against nothing: compare ``crc64`` before ``commit``. Raises: DamagedCopy, Unavailable.
+        The result is the full size or a whole number of blocks. The kept data is reread but not
+        verified, so the caller must compare ``crc64`` before ``commit``.
+
+        Raises: DamagedCopy, Unavailable.
         """
         await self._in_thread(self._take_begun)
         if self._file is None:
@@ -149,9 +157,9 @@ class BlobSink:
         return kept
 
     async def write(self, data: Buffer, crc: int | None = None) -> None:
-        """Take the next piece; returns while the disk still works, waits only when ``QUEUED_BYTES_MAX`` are behind.
+        """Queue the next piece. This waits only if more than ``QUEUED_BYTES_MAX`` is queued.
 
-        ``crc``: CRC64NVME of ``data`` if known, so that it need not be read again. Raises: DiskFull, FatalStop, Unavailable.
+        ``crc`` is the CRC64NVME of ``data``, if known. Raises: DiskFull, FatalStop, Unavailable.
         """
         self._checksums.update(data, crc)
         self._queued.append(data)
@@ -167,9 +175,10 @@ class BlobSink:
             raise self._error
 
     async def commit(self) -> StoredBlob:
-        """Close the blob; when this returns it survives power loss.
+        """Finish the blob. When this returns, the blob survives a power loss.
 
-        Order: write, fsync(file), rename, fsync(directory). Raises: as ``write``; nothing counts as stored then.
+        The order is write, fsync the file, rename, fsync the directory. Raises: as ``write``; the
+        blob then does not count as stored.
         """
         await self._wait_for_job()
         if self._error is not None:
@@ -184,22 +193,23 @@ class BlobSink:
         )
 
     async def _in_thread(self, work: Callable[[], None]) -> None:
-        """A cancelled caller leaves the thread running; ``abort`` waits for it."""
+        """Run ``work`` in a thread. The job outlives a cancelled caller; ``abort`` waits for it."""
         self._job = self._spool.threads.submit(work)
         await asyncio.shield(self._job)
         self._job = None
 
     async def abort(self, *, keeps: bool = False) -> None:
-        """Remove what is half written. ``keeps``: except for ``go_on``.
+        """Discard the incomplete file, or with ``keeps`` save it for ``go_on``.
 
-        A file that has its name is whole, and stays: a comparison may have counted it by now. Else it is an orphan for the sweep.
+        A file that was already renamed is complete and stays, because an inventory comparison may
+        have counted it. If it is unreferenced, garbage collection removes it.
         """
         self._queued, self._queued_bytes = [], 0
         removal = asyncio.ensure_future(self._abort(keeps=keeps))
         try:
             await asyncio.shield(removal)
         except asyncio.CancelledError:
-            await removal  # the file must go even if the caller is cancelled twice
+            await removal  # The file must be removed even if the caller is cancelled twice.
             raise
 
     async def _abort(self, *, keeps: bool) -> None:
@@ -208,14 +218,14 @@ class BlobSink:
             await self._spool.threads.submit(self._remove, keeps=keeps)
 
     async def _wait_for_job(self) -> None:
-        """Until no thread works on this sink; an error of it is kept in ``_error``."""
+        """Wait until no thread job is running, and store any error in ``_error``."""
         while (job := self._job) is not None:
             await asyncio.wait((job,))
             if self._job is job:
                 self._reap()
 
     def _start_flush(self) -> None:
-        """Hand all queued pieces to a thread, unless one is at work: order on disk follows order of arrival."""
+        """Submit the queued pieces, unless a job is running. One job at a time preserves order."""
         if self._job is not None:
             if not self._job.done():
                 return
@@ -227,7 +237,7 @@ class BlobSink:
             self._job.add_done_callback(self._go_on)
 
     def _go_on(self, job: asyncio.Future[None]) -> None:
-        """Write what came meanwhile, if the next piece waits until there is memory for it."""
+        """Flush the pieces queued meanwhile if memory is scarce, as the writer may be waiting."""
         if job is self._job and self._queued and held_bytes() > _SCARCE_BYTES:
             self._start_flush()
 
@@ -250,7 +260,10 @@ class BlobSink:
             raise _begun_error(error, temporary) from error
 
     def _read_again(self, count: int) -> None:
-        """The next ``count`` bytes of what was there, as the disk has it: after a failed sync memory may still show what was lost."""
+        """Reread the next ``count`` bytes from the disk.
+
+        After a failed fsync, the page cache may still show data that was lost.
+        """
         assert self._file is not None
         self._file.drop_cache()
         try:
@@ -285,7 +298,7 @@ class BlobSink:
             self._temporary = self._new_temporary()
             self._file = spool.disk.create(self._temporary)
             hit("put.spool.created")
-            # A body that fits into one block stays in the page cache: it is small and likely to be read soon.
+            # A single-block body stays in the page cache, as it is likely to be read soon.
             if not is_whole:
                 self._open_direct()
         for piece in pieces:
@@ -302,7 +315,7 @@ class BlobSink:
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
-            # Some file systems open the file so and then refuse the write.
+            # Some file systems accept O_DIRECT on open and then reject the write.
             direct.close()
             self._direct = None
             self._file.pwrite(piece, self._offset)
@@ -320,7 +333,7 @@ class BlobSink:
             tail = encode_tail(self._blob_id, self._checksums)
             self._file.pwrite(tail, self._offset)
             if self._is_copy:
-                # What went before may have been longer.
+                # The resumed partial download may have been longer.
                 self._file.truncate(self._offset + len(tail))
             hit("put.spool.written")
             self._file.fsync()
@@ -337,7 +350,7 @@ class BlobSink:
 
     def _remove(self, *, keeps: bool) -> None:
         self._close_files()
-        with suppress(OSError):  # nobody relies on it: what cannot be kept goes
+        with suppress(OSError):  # A partial download that cannot be kept is discarded.
             if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
                 return
         if self._temporary:
@@ -345,12 +358,15 @@ class BlobSink:
 
 
 def _begun_error(error: OSError, path: str) -> Exception:
-    """What an error means for a file on which nobody relies."""
+    """Translate an OSError on a partial download. Such an error is never fatal."""
     return shortage_of(error) or DamagedCopy(f"{path} cannot be read: {error.strerror}")
 
 
 def write_error(error: OSError, path: str) -> Exception:
-    """What an OSError on the write path means: no space, no descriptors and no memory pass, anything else ends the process."""
+    """Translate an OSError from a write.
+
+    A shortage of space, descriptors or memory is temporary. Any other error stops the process.
+    """
     if isinstance(error, DiskFull):
         return error
     return shortage_of(error) or FatalStop(

@@ -1,10 +1,14 @@
-"""Sends streamed answers within one budget of memory per gateway.
+"""Sends streamed responses within a per-gateway memory budget.
 
-A client that keeps up holds a block for milliseconds; one that does not read would hold some MiB until its deadline,
-and a hundred of them hundreds. So a stream either gets a share of the budget and goes at full speed (blocks queued
-whole, the next one read meanwhile), or it goes by turns: it reads a block, sends small copies of it for as long as the
-client takes them at once, lets go of the block, and asks again when the client has read. A turn never waits for a
-client, so whoever reads is served, however many do not.
+A fast client holds a block for milliseconds, but a client that does not read would hold several MiB
+until its deadline. Each stream therefore runs in one of two modes:
+
+- With a share of the budget, it runs at full speed, queuing whole blocks and reading ahead.
+- Without a share, it uses one of a few slots. It reads a block, sends small copies of it while the
+  client keeps up, then releases block and slot until the client has read.
+
+A slot is never held for long while waiting for a client, so stalled clients cannot starve active
+ones.
 """
 
 from __future__ import annotations
@@ -23,26 +27,26 @@ if TYPE_CHECKING:
     from sos.s3.exchange import ByteStream
     from sos.s3.http.connection import Connection
 
-# What a stream at full speed holds while its client does not read: the block that filled the queue, and the next one.
+# The memory of a full-speed stream whose client has stalled: the queued block and the next one.
 _SHARE_BYTES: Final = 2 * BLOCK_BYTES
-# Copied and queued; also what a client without a share may leave unread.
+# The size of one copied piece, and the write queue limit of a stream without a share.
 _PIECE_BYTES: Final = 64 * KIB
 _PIECE_BYTES_MIN: Final = 2 * KIB
-_UNREAD_BYTES_MAX: Final = 4 * MIB  # by all clients without a share ...
-# ... who get pieces of what is left: many small ones beside a few large ones.
+_UNREAD_BYTES_MAX: Final = 4 * MIB  # The unread data of all streams without a share.
+# Each such stream gets this fraction of what is left, so pieces shrink as streams are added.
 _UNREAD_PIECES: Final = 64
-# What the kernel may take of such a client's answer beyond what it has room for.
+# How many unsent pieces the kernel may buffer for such a stream.
 _UNSENT_PIECES: Final = 8
-_UNSENT_FIRST_BYTES: Final = 256 * KIB  # the same of the first block at full speed
-_TURNS: Final = 4  # at a time; each holds two blocks, beside the budget
-_TURN_S_MAX: Final = 0.05  # after it others have their turn, if any wait
+_UNSENT_FIRST_BYTES: Final = 256 * KIB  # The same limit for the first block at full speed.
+_TURNS: Final = 4  # Each slot holds two blocks, in addition to the budget.
+_TURN_S_MAX: Final = 0.05  # A stream releases its slot after this time if others are waiting.
 
 assert STREAMED_BYTES_MAX >= 4 * _SHARE_BYTES
 assert WRITE_QUEUE_BYTES_MAX < BLOCK_BYTES
 
 
 class AnswerSender:
-    """The streamed answers of one gateway."""
+    """Sends the streamed responses of one gateway."""
 
     def __init__(self, budget_bytes: int = STREAMED_BYTES_MAX) -> None:
         self._budget = MemoryBudget(budget_bytes)
@@ -50,7 +54,7 @@ class AnswerSender:
         self._unread = MemoryBudget(_UNREAD_BYTES_MAX)
 
     async def send(self, stream: ByteStream, size_bytes: int, connection: Connection) -> None:
-        """Write the ``size_bytes`` of ``stream``. Raises: ClientGone; whatever the stream raises."""
+        """Send the ``size_bytes`` of ``stream``. Raises: ClientGone, or the stream's errors."""
         share = min(size_bytes, _SHARE_BYTES)
         try:
             if share > self._budget.free_bytes:
@@ -68,7 +72,7 @@ class AnswerSender:
             connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
 
     async def _send_by_turns(self, stream: ByteStream, share: int, connection: Connection) -> bool:
-        """Until there is a share (False) or nothing more to send (True)."""
+        """Send using slots. Return True at the end, or False once a share is available."""
         sent = 0
         if self._turns.locked():
             with self._piece_for(connection) as piece_bytes:
@@ -76,7 +80,7 @@ class AnswerSender:
                 await connection.drain()
         while share > self._budget.free_bytes:
             if self._turns.locked():
-                await stream.restart(sent)  # holds nothing while it waits
+                await stream.restart(sent)  # Release the block while waiting for a slot.
             with self._piece_for(connection) as piece_bytes:
                 async with self._turns:
                     sent, ended = await self._take_turn(stream, sent, connection, piece_bytes)
@@ -87,9 +91,9 @@ class AnswerSender:
 
     @contextmanager
     def _piece_for(self, connection: Connection) -> Iterator[int]:
-        """The size of a piece, until the client has read enough of it.
+        """Choose a piece size, and reserve memory for the unread pieces during the block.
 
-        It leaves up to two unread: the one that filled its queue, and what was there before.
+        Up to two pieces stay unread: the one that filled the write queue, and the one before it.
         """
         fair = self._unread.free_bytes // _UNREAD_PIECES
         piece_bytes = max(_PIECE_BYTES_MIN, min(_PIECE_BYTES, fair))
@@ -104,14 +108,16 @@ class AnswerSender:
     async def _send_first(
         self, stream: ByteStream, connection: Connection, piece_bytes: int
     ) -> int:
-        """What the client takes at once of the block that is in memory since it was verified; returns how much.
+        """Send as much of the already verified first block as the client accepts immediately.
 
-        A turn costs two reads of the disk: thousands who never read must not take one each.
+        Returns the bytes sent. Using a slot costs two disk reads, which thousands of clients that
+        never read must not each cause.
         """
         view = await anext(aiter(stream))
         sent = 0
         while sent < len(view) and connection.is_writable:
-            piece = bytes(view[sent : sent + piece_bytes])  # a view would keep the block
+            # A view would keep the whole block alive.
+            piece = bytes(view[sent : sent + piece_bytes])
             connection.write(piece)
             sent += len(piece)
         del view
@@ -121,12 +127,13 @@ class AnswerSender:
     async def _take_turn(
         self, stream: ByteStream, sent: int, connection: Connection, piece_bytes: int
     ) -> tuple[int, bool]:
-        """Send what the client takes now; returns how far the answer is, and whether that is its end."""
+        """Send while the client keeps up. Return the total sent and whether the stream ended."""
         loop = asyncio.get_running_loop()
         ends = loop.time() + _TURN_S_MAX
         async for view in stream:
             for start in range(0, len(view), piece_bytes):
-                piece = bytes(view[start : start + piece_bytes])  # a view would keep the block
+                # A view would keep the whole block alive.
+                piece = bytes(view[start : start + piece_bytes])
                 connection.write(piece)
                 sent += len(piece)
                 left_s = ends - loop.time()
@@ -140,7 +147,8 @@ class AnswerSender:
 
 async def _send_at_full_speed(stream: ByteStream, connection: Connection, *, is_long: bool) -> None:
     connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
-    # The kernel takes megabytes for a client that reads nothing, and further blocks would be read ahead for it.
+    # The kernel buffers megabytes even for a client that reads nothing, which would trigger
+    # read-ahead. Limit that for the first block.
     is_on_trial = is_long
     if is_on_trial:
         connection.limit_unsent(_UNSENT_FIRST_BYTES)
@@ -150,6 +158,6 @@ async def _send_at_full_speed(stream: ByteStream, connection: Connection, *, is_
         if is_on_trial:
             is_on_trial = False
             connection.limit_unsent(0)
-    # The share is given back when the client has the rest, and not while it waits in the queue.
+    # Keep the share until the write queue has drained.
     connection.limit_queue(_PIECE_BYTES)
     await connection.drain()

@@ -1,7 +1,8 @@
-"""How the uploads of one gateway share its memory on their way in, before disks and members have their turn.
+"""Shares a gateway's memory among the request bodies that it is receiving.
 
-A few take a block each while the last one is hashed and sent on. Of many each keeps only what one look at its socket brought,
-and they go on by turns. A turn never waits for a client, so whoever sends is served, however many do not.
+With few uploads, each buffers a block while its previous block is hashed and forwarded. With many,
+each buffers only one socket read and waits for a processing slot. A slot is never held while
+waiting for a client, so stalled clients cannot starve active ones.
 """
 
 from __future__ import annotations
@@ -15,17 +16,19 @@ from typing import Final
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.host.memory_sizes import MemoryBudget
 
-_QUEUED_BYTES: Final = 32 * MIB  # received, and waiting for a turn, of all uploads
-_QUEUED_BYTES_MIN: Final = 128 * KIB  # of one; a look at the socket brings up to twice as much
-_DOCUMENT_COPIES: Final = 8  # as text, values, command and frames, in gateway and core
-_TURNS: Final = 16  # each holds up to two blocks
+_QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while they wait for a slot.
+# The minimum per upload. One socket read can return twice as much.
+_QUEUED_BYTES_MIN: Final = 128 * KIB
+# A document exists as text, values, command and frames, in both gateway and core.
+_DOCUMENT_COPIES: Final = 8
+_TURNS: Final = 16  # Each slot holds up to two blocks.
 
 
 class Intake:
-    """The uploads that a gateway is reading."""
+    """Admission control for the request bodies that a gateway is reading."""
 
     def __init__(self, executor: Executor, budget_bytes: int = 4 * _QUEUED_BYTES) -> None:
-        """``executor`` hashes large blocks. ``budget_bytes``: for uploads in all; half of it is used here."""
+        """``executor`` hashes large blocks. Half of the upload ``budget_bytes`` is used here."""
         self.executor = executor
         self.turns = asyncio.Semaphore(max(1, min(_TURNS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
@@ -34,7 +37,7 @@ class Intake:
 
     @contextmanager
     def upload(self) -> Iterator[None]:
-        """For as long as a body is read."""
+        """Count an upload while its body is being read."""
         self._uploads += 1
         try:
             yield
@@ -42,10 +45,13 @@ class Intake:
             self._uploads -= 1
 
     def document(self, size_bytes: int) -> AbstractContextManager[None]:
-        """For as long as a command waits that is as large as its document; one alone always may. Raises: QueueFull."""
+        """Reserve memory while a command as large as its request document is pending.
+
+        A sole document is always admitted. Raises: QueueFull.
+        """
         return self._documents.admit(size_bytes, "document")
 
     @property
     def queue_bytes(self) -> int:
-        """How much one upload may gather before its turn."""
+        """How much one upload may buffer before it needs a slot."""
         return max(_QUEUED_BYTES_MIN, min(BLOCK_BYTES, self._queued_bytes // max(self._uploads, 1)))
