@@ -1,4 +1,4 @@
-"""The one door to awscrt's checksums, at memory speed: CRC32, CRC32C and CRC64NVME as plain integers, XXHash as bytes. Pure."""
+"""Wraps awscrt's checksums. CRCs are integers, and XXHash digests are bytes. Pure."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ Buffer = bytes | bytearray | memoryview
 
 
 class RunningChecksum(Protocol):
-    """The checksum of ``data``; ``previous`` continues a running one."""
+    """Computes the checksum of ``data``. Pass ``previous`` to continue a running checksum."""
 
     def __call__(self, data: Buffer, previous: int = 0, /) -> int: ...
 
 
-# Names of the library's own functions, not wrappers: a row of the catalog is checked on each read.
+# These are aliases rather than wrappers, because every catalog read verifies a row checksum.
 crc32: Final[RunningChecksum] = _awscrt.crc32
 crc32c: Final[RunningChecksum] = _awscrt.crc32c
 crc64nvme: Final[RunningChecksum] = _awscrt.crc64nvme
 
 
 class CombinedChecksum(Protocol):
-    """The checksum of two neighbouring pieces, from that of each and the length of the second; reads no data."""
+    """Combines the checksums of two adjacent pieces of data, given the length of the second."""
 
     def __call__(self, first: int, second: int, second_bytes: int, /) -> int: ...
 
@@ -40,7 +40,7 @@ xxhash128: Final[Callable[[bytes], bytes]] = _awscrt.XXHash.compute_xxhash3_128
 
 
 class RunningXxHash:
-    """One of them with the interface of ``hashlib``."""
+    """An incremental XXHash with the interface of ``hashlib``."""
 
     __slots__ = ("_running",)
     _NEW: Final[dict[Callable[[bytes], bytes], Callable[[], Any]]] = {
@@ -53,7 +53,8 @@ class RunningXxHash:
         self._running = self._NEW[function]()
 
     def update(self, data: Buffer, /) -> None:
-        self._running.update(data if type(data) is bytes else bytes(data))  # it takes no views
+        # Awscrt accepts only bytes here.
+        self._running.update(data if type(data) is bytes else bytes(data))
 
     def digest(self) -> bytes:
         return bytes(self._running.finalize())

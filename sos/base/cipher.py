@@ -1,4 +1,4 @@
-"""ChaCha20-Poly1305 (RFC 8439) and the dates of a certificate: the one door to ``cryptography``. Pure."""
+"""Wraps ``cryptography``: ChaCha20-Poly1305 (RFC 8439) and certificate dates. Pure."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ __all__ = ["ChaCha20Poly1305", "InvalidTag", "validity"]
 
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:
-    """From when until when the first certificate of a chain holds (RFC 5280 4.1.2.5); None if that cannot be read."""
-    from cryptography import x509  # only HTTPS has to pay for it
+    """The validity period of a chain's first certificate (RFC 5280 4.1.2.5), or None if invalid."""
+    from cryptography import x509  # Imported late, because only HTTPS needs it.
 
     try:
         certificate = x509.load_pem_x509_certificate(pem)

@@ -1,4 +1,4 @@
-"""Sources of time and of ids, passed in as objects so that tests and the simulator control them."""
+"""Sources of time and of ids. They are injected so that tests and the simulator control them."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Wall and monotonic time are separate: nothing that orders or expires may use wall time."""
+    """Wall time and monotonic time. Never use wall time to order events or to measure timeouts."""
 
     def monotonic(self) -> float:
-        """Seconds from an arbitrary start; never goes back."""
+        """Seconds since an arbitrary point. The value never decreases."""
         ...
 
     def wall_ms(self) -> int:
-        """Milliseconds since the Unix epoch; may jump either way."""
+        """Milliseconds since the Unix epoch. The value may jump in either direction."""
         ...
 
 
@@ -37,21 +37,21 @@ class SystemClock:
 
 
 class ShiftedClock(SystemClock):
-    """A wall clock that is off by the seconds in a file, which may change at any time; for tests of real nodes."""
+    """A test clock for real nodes. A file, reread on each call, holds its offset in seconds."""
 
     def __init__(self, offset_file: str) -> None:
         self._offset_file = offset_file
         self._offset_s = 0.0
 
     def wall_ms(self) -> int:
-        # a test that leaves a node no descriptor must not find this seam: then the last offset stays
+        # Keep the last offset if the file cannot be opened, as in tests that exhaust descriptors.
         with suppress(OSError), open(self._offset_file, encoding="ascii") as stream:
             self._offset_s = float(stream.read() or 0)
         return super().wall_ms() + round(self._offset_s * 1000)
 
 
 def node_clock(offset_file: str) -> Clock:
-    """The clock of a node's process: the machine's, unless a test names a file to shift it by."""
+    """The system clock, shifted by the offset in ``offset_file`` if a test names such a file."""
     return ShiftedClock(offset_file) if offset_file else SystemClock()
 
 
@@ -59,11 +59,11 @@ class SystemIds:
     """The kernel's random source."""
 
     def random_bytes(self, count: int) -> bytes:
-        return os.urandom(count)  # what ``secrets`` comes to, without three calls
+        return os.urandom(count)  # The same source as ``secrets``, with fewer calls.
 
 
 class ManualClock:
-    """A clock that moves only when told; for tests."""
+    """A test clock that moves only through ``advance``."""
 
     def __init__(self, *, monotonic: float = 1000.0, wall_ms: int = 1_760_000_000_000) -> None:
         self._monotonic = monotonic
@@ -82,7 +82,7 @@ class ManualClock:
 
 
 class ManualIds:
-    """Ids that count up; for tests."""
+    """Sequential ids for tests."""
 
     def __init__(self) -> None:
         self._count = 0

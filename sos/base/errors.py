@@ -1,34 +1,37 @@
-"""Internal errors: what a part may raise to the part above it. S3 errors live in ``sos.s3.errors``. Pure."""
+"""Internal errors and process exit codes. S3 errors are in ``sos.s3.errors``. Pure."""
 
 from __future__ import annotations
 
 import errno
 from typing import Final
 
-EXIT_USAGE: Final = 2  # wrong flags, configuration, seed list, key: nothing was written
-# EX_CANTCREAT: a write of the core, and no sync, found no room; its supervisor waits for some.
+EXIT_USAGE: Final = 2  # Invalid flags, configuration, seed list or key. Nothing was written.
+# EX_CANTCREAT: a write (not a sync) of the core found the disk full. The supervisor waits for
+# space.
 EXIT_FULL: Final = 73
-EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on journal, vote, catalog or blob sync
-EXIT_SHORT: Final = 75  # EX_TEMPFAIL: no descriptor or no memory for what must be written
-EXIT_DAMAGE: Final = 76  # the node's own state failed its checks at start or while running
-# EX_NOPERM: a committed member list removed this node: starting it again is of no use.
+EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on the journal, vote or catalog, or in a blob sync.
+EXIT_SHORT: Final = 75  # EX_TEMPFAIL: a required write failed for lack of descriptors or memory.
+EXIT_DAMAGE: Final = 76  # The node's own state failed a check, at start or while running.
+# EX_NOPERM: a committed member list removed this node, so restarting it does not help.
 EXIT_REMOVED: Final = 77
-EXIT_BUG: Final = 70  # EX_SOFTWARE: an invariant of ours is broken; stopping keeps replicas equal
-# Each with what there is too little of.
+# EX_SOFTWARE: an invariant is broken. Stopping prevents replicas from diverging.
+EXIT_BUG: Final = 70
+# The resource that each errno reports as exhausted.
 SHORTAGE_ERRNOS: Final = {
     errno.EMFILE: "file descriptors",
     errno.ENFILE: "file descriptors",
     errno.ENOMEM: "memory",
 }
-# The disk cannot read or write it, or the file system (ext4, XFS) found its own notes about it damaged.
-# Only Linux has EUCLEAN.
+# The disk failed to read or write, or the file system (ext4, XFS) found its metadata corrupt. Only
+# Linux has EUCLEAN.
 DISK_FAULT_ERRNOS: Final = (errno.EIO, getattr(errno, "EUCLEAN", errno.EIO), errno.EBADMSG)
-_NO_THREAD: Final = "can't start new thread"  # CPython has no type for it
+_NO_THREAD: Final = "can't start new thread"  # CPython has no exception type for this.
 
-# In a data directory: a note, left before the process ends, that makes the next start take the directory as damaged.
+# The marker file that a process leaves in the data directory when it exits because of damage. The
+# next start then treats the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"
 
-# What a person does with a node that lost its promises, if it does not come back as an empty member by itself.
+# For a node that has lost its durable Raft state and does not rebuild automatically.
 LOST_DIRECTORY_ADVICE: Final = (
     "the only member of a cluster has nobody to heal it: put back what is missing, or go on with what is left: "
     "`sos recover DIR --only NAME` says what that is"
@@ -38,16 +41,16 @@ REJOIN_ADVICE: Final = (
     f"`sos rejoin DIR`; {LOST_DIRECTORY_ADVICE}"
 )
 
-# `sos doctor` knows a warning by them.
+# `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
 NO_WRITES_WORDS: Final = "takes writes, and has completed none"
 
-# Before anybody gives up blobs of which no member has a good copy.
+# Shown before an operator gives up blobs of which no member has an intact replica.
 OTHER_COPIES_ADVICE: Final = (
     "a node that is no member now may still have them: start one that went down while it healed; on one that was removed, or "
     "left out by `sos recover`: `sos rejoin DIR`, start it, `sos member add`"
 )
 
-# To whoever knows writes that a majority forgot.
+# For a node that holds acknowledged writes which a majority has lost.
 KEEP_ADVICE: Final = (
     "keep this directory, it may have the only copy of acknowledged writes. What to do: docs/operations.md, "
     '"Disks that were put back"'
@@ -55,15 +58,15 @@ KEEP_ADVICE: Final = (
 
 
 class SosError(Exception):
-    """Base of everything SOS raises on purpose."""
+    """The base class of all errors that SOS raises deliberately."""
 
 
 class Unavailable(SosError):
-    """The request was certainly **not** applied: no leader, queue full, no write quorum. Safe to retry."""
+    """The request was certainly **not** applied, so it is safe to retry."""
 
 
 class NoMajority(Unavailable):
-    """No leader that a majority follows, or no write quorum, answered in time."""
+    """No leader with a majority, or no write quorum, responded in time."""
 
 
 class ReplicasUnreachable(Unavailable):
@@ -75,35 +78,37 @@ class NodeUnavailable(Unavailable):
 
 
 class MembersChanged(Unavailable):
-    """Too few took a blob of those that were members when it began; another attempt goes to those of now."""
+    """The membership changed during a blob write, which missed its quorum. Retry with new
+    members.
+    """
 
 
 class NodeFull(Unavailable):
-    """The disk of this node is full: it cannot follow the others until there is space."""
+    """This node's disk is full, so it cannot replicate the log until space is freed."""
 
 
 class QueueFull(Unavailable):
-    """More requests wait than are taken: the one case in which fewer of them would help."""
+    """The request queue is full. This is the only error for which clients should slow down."""
 
 
 class StorageFull(Unavailable):
-    """Disks are full or nearly so. Nothing counts as stored."""
+    """Too many disks are full or nearly full. Nothing was stored."""
 
 
 class Shortage(Unavailable):
-    """A library lacks memory, descriptors or slots: that says nothing of what it was to read."""
+    """A library ran out of memory, descriptors or reader slots. This does not imply corruption."""
 
 
 class ClockOff(Unavailable):
-    """The clock of this node differs from the others', and the change would be dated or judged by it."""
+    """This node's clock differs from those of its peers, and the operation depends on the time."""
 
 
 class NotYet(Unavailable):
-    """Some node of the cluster runs a release that does not know this operation: nothing was proposed."""
+    """A member runs a release that does not support this operation. Nothing was proposed."""
 
 
 class NotAllowed(SosError):
-    """Who asks may not do that: nothing was proposed. ``answer``: the error that the client is told."""
+    """Authorization failed, and nothing was proposed. ``answer`` is the error for the client."""
 
     def __init__(self, answer: Exception) -> None:
         super().__init__(str(answer))
@@ -111,15 +116,15 @@ class NotAllowed(SosError):
 
 
 class OutcomeUnknown(SosError):
-    """The request was perhaps applied: only its own stored result, or the deadline, may answer it."""
+    """The request may have been applied. Only its stored result or its deadline may resolve it."""
 
 
 class Corruption(SosError):
-    """Stored bytes fail their digest: this copy goes to quarantine, another one is read."""
+    """Stored bytes fail their checksum. The replica is quarantined and another is read."""
 
 
 class BadRow(Corruption):
-    """A row of the catalog fails its checksum. Every read of it notices that, unlike a page that is lost or of another time."""
+    """A catalog row fails its checksum. Unlike a lost or stale page, every read detects this."""
 
     def __init__(self, message: str, row_key: bytes, value: bytes) -> None:
         super().__init__(message)
@@ -128,7 +133,9 @@ class BadRow(Corruption):
 
 
 class StartRefused(SosError):
-    """The node cannot start. ``str(self)`` is one line that says what to do; no traceback is shown."""
+    """The node cannot start. The message is one line with the next step, shown without
+    traceback.
+    """
 
     def __init__(self, message: str, *, exit_code: int = EXIT_USAGE) -> None:
         super().__init__(message)
@@ -136,7 +143,7 @@ class StartRefused(SosError):
 
 
 class FatalStop(SosError):
-    """The process must end now, with ``exit_code``, and acknowledge nothing more (design, section 11)."""
+    """The process must exit now with ``exit_code``, and must not acknowledge anything more."""
 
     def __init__(self, message: str, *, exit_code: int) -> None:
         super().__init__(message)
@@ -144,8 +151,11 @@ class FatalStop(SosError):
 
 
 def is_shortage(error: BaseException | None) -> bool:
-    """Whether ``error``, or what caused it, is a lack of descriptors, memory or threads: no disk and no bug is to blame."""
-    seen: set[int] = set()  # ``raise error from error`` makes one its own cause
+    """Whether ``error`` or one of its causes is a lack of descriptors, memory or threads.
+
+    Such an error indicates neither a disk fault nor a bug.
+    """
+    seen: set[int] = set()  # ``raise error from error`` makes an error its own cause.
     while error is not None and id(error) not in seen:
         seen.add(id(error))
         is_told = isinstance(error, OSError) and error.errno in SHORTAGE_ERRNOS
@@ -157,13 +167,13 @@ def is_shortage(error: BaseException | None) -> bool:
 
 
 def shortage_of(error: OSError) -> Unavailable | None:
-    """What ``error`` means for a request, if it is a lack of descriptors or memory."""
+    """The request error for ``error`` if it is a lack of descriptors or memory, else None."""
     what = SHORTAGE_ERRNOS.get(error.errno or 0)
     return None if what is None else Unavailable(f"out of {what}")
 
 
 def first_error(group: ExceptionGroup[Exception]) -> Exception:
-    """One error that stands for all; a bug of ours stays one."""
+    """Pick one error to represent ``group``. Unexpected errors come first, so bugs stay visible."""
     expected, others = group.split((Unavailable, Corruption))
     rest: ExceptionGroup[Exception] | None = others or expected
     assert rest is not None
@@ -174,9 +184,9 @@ def first_error(group: ExceptionGroup[Exception]) -> Exception:
 
 
 class MadeByNewer(FatalStop):
-    """A sound file or log entry of a release after this one: no damage, and nothing of it is touched.
+    """A valid file or log entry was written by a newer release. It is left untouched.
 
-    A FatalStop, for it may also come from a peer while the node runs.
+    This is a FatalStop because such an entry can also arrive from a peer while the node runs.
     """
 
     def __init__(self, what: str, version: str) -> None:
@@ -186,30 +196,33 @@ class MadeByNewer(FatalStop):
 
 
 class JournalDamaged(StartRefused):
-    """Journal or vote fail their checks: this node may have forgotten a vote, so it must not vote."""
+    """The journal or vote file is corrupt. The node may have lost a vote, so it must not vote."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, exit_code=EXIT_DAMAGE)
 
 
 class DiskFull(SosError, OSError):
-    """No space for a write (ENOSPC, EDQUOT). Nothing of it counts; the caller may try again later."""
+    """A write failed with ENOSPC or EDQUOT. No part of it counts, and the caller may retry."""
 
 
 class Removed(FatalStop):
-    """A committed member list removed this node: it harms nobody, so it may answer what is under way before it ends."""
+    """A committed member list removed this node. It may finish its requests before it exits."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, exit_code=EXIT_REMOVED)
 
 
 class MajorityForgot(FatalStop):
-    """This node has acknowledged entries that a majority lacks: no start may use or empty its directory without a person."""
+    """This node has acknowledged entries that a majority lacks.
+
+    Its directory must be neither used nor emptied until an operator decides what to do.
+    """
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{why}: {KEEP_ADVICE}", exit_code=EXIT_REMOVED)
 
 
 def without_advice(why: str) -> str:
-    """What was found, where `REJOIN_ADVICE` is not what a person has to do."""
+    """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
     return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")

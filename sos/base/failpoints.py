@@ -1,12 +1,16 @@
-"""Named crash points between any two effects; inert unless a test arms them.
+"""Named points between side effects, at which a test can crash, fail or pause a process.
 
-``arm`` is called once per process, with what stands in ``SOS_FAILPOINTS``, and does nothing unless the node
-was started with its test flag too. The specification is a list of ``NAME=ACTION[:COUNT]`` separated by
-``;``. ACTION is ``kill`` (SIGKILL to this process), ``eio``, ``enospc`` (raise that OSError), or
-``pause:FILE`` (make FILE, wait until somebody removes it). COUNT is the hit that acts, 1 if it is left out.
-With ``@GATE`` at the end only hits count while the file GATE exists: a running node is armed by making it.
-``told=FILE`` in the list names a file that gets a line with the name of each point that acted, before it does: a test
-that armed a point can so tell whether it was ever reached.
+Each process calls ``arm`` once with the value of ``SOS_FAILPOINTS``. Failpoints do nothing unless
+the node also runs in test mode. The value is a list of ``NAME=ACTION[:COUNT][@GATE]``, separated by
+``;``:
+
+- ACTION is ``kill`` (SIGKILL to this process), ``eio`` or ``enospc`` (raise that OSError), or
+  ``pause:FILE`` (create FILE and wait until it is removed).
+- COUNT is the number of the hit that triggers the action. The default is 1.
+- With ``@GATE``, hits count only while the file GATE exists. A test can thus arm a running node.
+
+The list may also contain ``told=FILE``. A failpoint appends its name to FILE before it acts, so a
+test can check that the failpoint was triggered.
 """
 
 from __future__ import annotations
@@ -76,7 +80,7 @@ _PAUSE_POLL_S: Final = 0.005
 
 
 class Action(Enum):
-    """What an armed point does."""
+    """What an armed failpoint does."""
 
     KILL = "kill"
     EIO = "eio"
@@ -89,26 +93,26 @@ class _Armed:
     action: Action
     file: str
     hits_left: int
-    gate: str  # "": always open
+    gate: str  # Empty if every hit counts.
 
 
-# Of the process, not of an object: a crash point ends the process. Empty outside of tests.
+# This state is global, because a failpoint affects the whole process. It is empty outside tests.
 _armed: dict[str, _Armed] = {}
 _reached: set[str] = set()
-_told: list[str] = []  # the file of ``told=FILE``, if there is one
+_told: list[str] = []  # The files given as ``told=FILE``.
 
 
 def hit(name: str) -> None:
-    """Say that the code is at ``name``. Raises: OSError, DiskFull, where a test asked for it."""
+    """Mark that execution has reached ``name``. Raises: OSError or DiskFull, if armed to do so."""
     if _armed:
         _act(name)
 
 
 def arm(specification: str | None, *, test_mode: bool) -> None:
-    """Arm the points of ``specification``, in place of those armed before.
+    """Replace the armed failpoints with those in ``specification``.
 
-    Raises: StartRefused for an unknown name or action, also without ``test_mode``: whoever sets the
-    variable expects something of it.
+    Raises: StartRefused for an unknown name or action. This also applies without ``test_mode``, so
+    that a misspelling is never ignored.
     """
     armed, told = _parse(specification or "")
     _armed.clear()
@@ -120,7 +124,7 @@ def arm(specification: str | None, *, test_mode: bool) -> None:
 
 
 def reached() -> frozenset[str]:
-    """The points passed since ``arm`` armed at least one."""
+    """The failpoints that were hit since ``arm``. Hits are recorded only while one is armed."""
     return frozenset(_reached)
 
 
@@ -131,7 +135,7 @@ def _act(name: str) -> None:
     if point is None or (point.gate and not os.path.exists(point.gate)):
         return
     point.hits_left -= 1
-    # Another thread may come between this line and the kill: it must not get any further, either.
+    # Another thread may hit the failpoint before the kill takes effect, and must not pass either.
     if point.hits_left > 0 or (point.hits_left < 0 and point.action is not Action.KILL):
         return
     for path in _told:
@@ -148,7 +152,7 @@ def _act(name: str) -> None:
 
 
 def _tell(path: str, name: str) -> None:
-    """One line of the file, also when several processes write at once."""
+    """Append ``name`` as one line. This is atomic even if several processes write."""
     file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
         os.write(file, f"{name}\n".encode())
@@ -157,14 +161,14 @@ def _tell(path: str, name: str) -> None:
 
 
 def _pause(path: str) -> None:
-    """Tell by ``path`` that the point is reached; go on when it is gone."""
+    """Create ``path`` to signal that the failpoint was reached, and wait until it is removed."""
     os.close(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
     while os.path.exists(path):
         time.sleep(_PAUSE_POLL_S)
 
 
 def _parse(specification: str) -> tuple[dict[str, _Armed], list[str]]:
-    """The points by name, and the files that are told."""
+    """Return the failpoints by name, and the files given as ``told=FILE``."""
     armed: dict[str, _Armed] = {}
     told: list[str] = []
     for part in filter(None, (part.strip() for part in specification.split(";"))):

@@ -20,7 +20,12 @@ class _LossyFile(io.FileIO):
 
 
 def make_lossy() -> None:
-    """For this process and its copies. Streams that somebody has replaced stay theirs."""
+    """Make this process and its forks discard output that cannot be written.
+
+    Standard output and error may be on the disk that has just failed. Python keeps unwritten bytes
+    and raises at every later flush, including the one at exit. A node would then fail to stop, or
+    exit with the wrong code. Streams that other code has replaced are left alone.
+    """
     if sys.stdout is sys.__stdout__ and sys.stdout is not None:
         sys.stdout = _lossy(sys.stdout)
     if sys.stderr is sys.__stderr__ and sys.stderr is not None:

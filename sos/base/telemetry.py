@@ -1,11 +1,12 @@
-"""What a node tells about itself: JSON log lines on stderr, counters and histograms.
+"""Structured logging: one JSON object per line on stderr.
 
-Log: ``log.info("blob.write.done", blob=..., ms=...)``: a stable dotted event, values only as fields.
-``error``: a person must act. ``warning``: degraded but handled. ``info``: one line per request and per
-state change. Keys, signatures and bodies never appear. ``exc_info=True`` adds the traceback of the exception in handling.
+A line has a stable dotted event name, and values appear only as fields, as in
+``log.info("blob.write.done", blob=..., ms=...)``. Never log keys, signatures or bodies.
+``exc_info=True`` adds the traceback of the current exception.
 
-Metrics are plain numbers in each process; the core asks its gateways for theirs when it is scraped, and
-only then the Prometheus client, whose one door this is, is loaded.
+- ``error``: an operator must act.
+- ``warning``: the node is degraded but handles the situation.
+- ``info``: one line per request and per state change.
 """
 
 from __future__ import annotations
@@ -28,16 +29,15 @@ from sos.base.clock import Clock
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 _REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
-_SOON_S: Final = 0.05  # how long a line of ``info_soon`` may wait
+_SOON_S: Final = 0.05  # How long ``info_soon`` may buffer a line.
 _SOON_LINES_MAX: Final = 200
 _SELDOM_S: Final = 60.0
-_KINDS_MAX: Final = 256  # in a minute: strangers fill neither the log nor the memory
-_EVENTS_MAX: Final = 1000  # events are names in the code; messages of libraries are not
+_KINDS_MAX: Final = 256  # Per minute, so that remote clients can fill neither the log nor memory.
+_EVENTS_MAX: Final = 1000  # Bounds the prefix cache, because libraries log arbitrary messages.
 
 
-# --- log ------------------------------------------------------------------------------------------
 class Log:
-    """Writes one JSON object per line. One instance, ``log``, serves a process."""
+    """Writes one JSON object per line. Each process uses the single instance ``log``."""
 
     def __init__(self, *, stream: TextIO | None = None) -> None:
         self._stream = stream
@@ -50,9 +50,9 @@ class Log:
         self._second_text = ""
 
     def configure(self, *, level: str, **common: object) -> None:
-        """Set the lowest level that is written and the fields that every line carries.
+        """Set the lowest level to write and the fields that every line carries.
 
-        What libraries log by way of ``logging``, from warnings on, leaves in the same form.
+        Warnings and errors that libraries emit through ``logging`` are written in the same format.
         """
         self._threshold = _LEVELS[level]
         self._common = common
@@ -73,7 +73,7 @@ class Log:
         self._write("error", event, fields)
 
     def info_soon(self, event: str, /, **fields: object) -> None:
-        """As ``info``, for lines that come by the thousand: those of a moment leave in one write, in order."""
+        """Like ``info``, for frequent events. Lines are buffered briefly and keep their order."""
         if _LEVELS["info"] < self._threshold:
             return
         if not self._soon:
@@ -87,13 +87,13 @@ class Log:
             self.flush()
 
     def flush(self) -> None:
-        """Write the lines that waited."""
+        """Write the buffered lines."""
         lines, self._soon = self._soon, []
         if lines:
             self._emit("".join(lines))
 
     def is_enabled(self, level: str) -> bool:
-        """Whether a line of ``level`` would be written: spares the work of building its fields."""
+        """Whether a line of ``level`` would be written. Use it to skip building costly fields."""
         return _LEVELS[level] >= self._threshold
 
     def _write(self, level: str, event: str, fields: dict[str, object]) -> None:
@@ -124,13 +124,13 @@ class Log:
         return f'{{"time": "{stamp}", {beginning}{rest}}}\n'
 
     def _text(self, value: object) -> str:
-        """A value that is no plain text, in JSON. The encoder's set-up would cost more than a number."""
+        """Encode a value as JSON. Numbers bypass the encoder, whose setup would dominate."""
         if type(value) is int or (type(value) is float and isfinite(value)):
             return repr(value)
         return self._encode(value)
 
     def _begin(self, level: str, event: str) -> str:
-        """What all lines of an event share, as it stands in them."""
+        """Encode and cache the fields that all lines of an event share."""
         text = self._encode({"level": level, "event": event, **self._common})[1:-1]
         if len(self._beginnings) < _EVENTS_MAX:
             self._beginnings[level, event] = text
@@ -142,11 +142,11 @@ class Log:
             stream.write(text)
             stream.flush()
         except (OSError, ValueError):
-            return  # nobody reads the log any more; that must not stop a node
+            return  # A closed log must not stop the node.
 
 
 class _Bridge(logging.Handler):
-    """Lines of ``logging`` as lines of ours; what came as ``extra`` becomes fields."""
+    """Forwards records of ``logging`` to ``Log``. Their ``extra`` values become fields."""
 
     _KNOWN: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -172,11 +172,11 @@ log: Final = Log()
 
 
 class Seldom:
-    """Warnings that others can cause as often as they like: the first leaves at once, one of the same kind after a minute."""
+    """Rate-limits warnings that remote parties can trigger: one per event and kind per minute."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._written: dict[tuple[str, str], float] = {}  # the oldest first
+        self._written: dict[tuple[str, str], float] = {}  # Ordered oldest first.
         self._muted_at = -_SELDOM_S
 
     def warning(self, event: str, kind: str, /, **fields: object) -> None:
@@ -187,7 +187,7 @@ class Seldom:
         if len(self._written) >= _KINDS_MAX:
             oldest, at = next(iter(self._written.items()))
             if now - at < _SELDOM_S:
-                if now - self._muted_at >= _SELDOM_S:  # somebody makes up kinds
+                if now - self._muted_at >= _SELDOM_S:  # A remote party is generating new kinds.
                     self._muted_at = now
                     log.warning("log.muted", like=event, why="too many kinds within a minute")
                 return
@@ -197,7 +197,10 @@ class Seldom:
 
 
 class request_context:
-    """Log lines written inside carry ``request_id``. A class, for a generator would cost 2 us a request."""
+    """Adds ``request_id`` to the lines logged inside the block.
+
+    This is a class because a generator-based context manager would cost 2 us per request.
+    """
 
     __slots__ = ("_request_id", "_token")
 
@@ -211,8 +214,7 @@ class request_context:
         _REQUEST_ID.reset(self._token)
 
 
-# --- metrics --------------------------------------------------------------------------------------
-# Seconds; from a barrier on loopback (0.2 ms) to the commit deadline (10 s).
+# From a read barrier on loopback (0.2 ms) to the commit deadline (10 s).
 SECONDS_BUCKETS: Final = (
     0.0005,
     0.001,
@@ -232,7 +234,7 @@ SECONDS_BUCKETS: Final = (
 
 
 class Counter:
-    """A number that only grows, per combination of label values."""
+    """A monotonic counter for each combination of label values."""
 
     __slots__ = ("_values", "help", "labels", "name")
 
@@ -251,7 +253,7 @@ class Counter:
 
 
 class Gauge:
-    """Numbers that are read when someone asks, one per combination of label values."""
+    """Values that are computed at scrape time, one for each combination of label values."""
 
     __slots__ = ("_read", "help", "labels", "name")
 
@@ -273,7 +275,7 @@ class Gauge:
 
 
 class Histogram:
-    """Counts of observations up to each bound, per combination of label values."""
+    """A bucketed count of observations for each combination of label values."""
 
     __slots__ = ("_bounds", "_rows", "help", "labels", "name")
 
@@ -299,7 +301,7 @@ class Histogram:
 
 
 class Metrics:
-    """The numbers of one process."""
+    """The metrics registry of one process."""
 
     def __init__(self) -> None:
         self._all: list[Counter | Gauge | Histogram] = []
@@ -331,13 +333,14 @@ class Metrics:
         return metric
 
     def samples(self) -> list[Any]:
-        """Plain values that ``render`` understands: they travel over the link."""
+        """The current values as plain lists, which can be sent over the link to ``render``."""
         return [metric.sample() for metric in self._all]
 
 
 def render(processes: dict[str, list[Any]]) -> bytes:
-    """The samples of all processes of a node in Prometheus' text format, each labelled with its process."""
-    from prometheus_client import CollectorRegistry, generate_latest  # 190 ms: only when scraped
+    """Render the samples of a node's processes in Prometheus text format, labelled by process."""
+    # Imported at the first scrape, because the import takes 190 ms.
+    from prometheus_client import CollectorRegistry, generate_latest
     from prometheus_client.core import Metric
 
     families: dict[str, Metric] = {}

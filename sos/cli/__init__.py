@@ -1,5 +1,5 @@
-"""The `sos` command: parses, calls, prints.
+"""The `sos` command line. A command parses its arguments, calls another package, and prints.
 
-Owns the words a person sees: every error is one line that says what to do, never a traceback.
-Promises the contract of design.md section 4. Refuses to know how anything is done.
+Read ``commands`` first: it lists the subcommands and maps errors to exit codes. Every error is one
+line that gives the next step, never a traceback. ``options`` has the shared flags.
 """

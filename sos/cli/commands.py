@@ -1,4 +1,4 @@
-"""The `sos` command line: its subcommands, and how each kind of error ends it."""
+"""The subcommands of `sos`, and the mapping from errors to messages and exit codes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from sos.config.rendering import describe
 
 
 class _Commands(click.Group):
-    """Loads a command's module when it is run: `serve` must not pay for rich."""
+    """Imports a command's module on first use, so that `sos serve` does not load rich."""
 
     _LAZY: Final = {
         "demo": ("sos.cli.demo", "demo"),
@@ -66,7 +66,10 @@ def sos() -> None:
 @sos.command()
 @node_options
 def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
-    """Run one node."""
+    """Run one node.
+
+    Each flag can also be set as an SOS_* variable or in the TOML file. See docs/configuration.md.
+    """
     config = load(given_flags(flags), file=config_file)
     from sos.node.supervisor import serve as serve_node
 
@@ -75,18 +78,18 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
 
 @sos.group()
 def config() -> None:
-    """Look at the configuration."""
+    """Inspect a node's configuration."""
 
 
 @config.command("check")
 @node_options
 def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
-    """Print the effective configuration, without secrets."""
+    """Check the settings and print them as TOML, without secrets."""
     click.echo(describe(load(given_flags(flags), file=config_file)))
 
 
 def run() -> None:
-    """Run the command line; every error is one line on stderr and an exit code that is not 0."""
+    """Run the command line. An error gives one line on stderr and a nonzero exit code."""
     try:
         code = sos.main(standalone_mode=False, prog_name="sos")
         raise SystemExit(code if isinstance(code, int) else 0)
@@ -105,7 +108,7 @@ def run() -> None:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from None
     except BrokenPipeError:
-        raise SystemExit(1) from None  # whoever read the output has enough
+        raise SystemExit(1) from None  # The reader closed the pipe, as `head` does.
     except SosError as error:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(1) from None

@@ -1,4 +1,4 @@
-"""`sos demo`: a real cluster on loopback in one process tree."""
+"""`sos demo`: runs a real cluster on loopback under one supervisor."""
 
 from __future__ import annotations
 
@@ -35,25 +35,25 @@ from sos.node.supervisor import Node, NodePhase, RoomWaits, Supervision
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0
 _DEAD_POLL_S: Final = 0.02
-_RESTARTS_MAX: Final = 5  # of one node in a row: then it has a trouble that a person must see
+_RESTARTS_MAX: Final = 5  # A node that keeps failing after this many restarts ends the demo.
 _CALM_S: Final = 30.0
-_NODE_PORTS: Final = range(10000, 32760, 2)  # below the ports of outgoing connections
+_NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.
 _MEMORY: Final = "demo.json"
-# Node ports are remembered in the directory, so another directory means other ports.
+# Node ports are stored in the data directory, so another directory gets other ports.
 _PORT_FLAGS: Final = {
     "s3": "--s3-port",
     "admin": "--admin-port",
     "node": "--data",
     "blob": "--data",
 }
-# Of the environment only what concerns the demo itself: data, names and ports are its own.
+# The variables that demo nodes inherit. The demo chooses directories, names and ports itself.
 _PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "SOS_FAILPOINTS")
 
 Walk = Callable[["DemoControl"], int]
 
 
 class DemoControl:
-    """What a script may do with a running demo; callable from its own thread."""
+    """Lets a script control a running demo from its own thread."""
 
     def __init__(self, nodes: list[Node], supervision: Supervision, console: Console) -> None:
         self.nodes = nodes
@@ -61,10 +61,10 @@ class DemoControl:
         self._progress = Progress(console)
         self._supervision = supervision
         self._held: set[Node] = set()
-        self.room_waits = RoomWaits(supervision, self.start)  # main thread only
+        self.room_waits = RoomWaits(supervision, self.start)  # Main thread only.
 
     def endpoint(self, number: int) -> Address:
-        """The S3 address of node ``number`` (from 1)."""
+        """The S3 address of node ``number``, counted from 1."""
         return self.nodes[number - 1].config.s3.listen
 
     def root_keys(self) -> RootPair:
@@ -72,7 +72,7 @@ class DemoControl:
         return read_file(self.nodes[0].config.node.data)
 
     def kill(self, number: int) -> None:
-        """SIGKILL to every process of the node; it stays dead until ``bring_back``."""
+        """Send SIGKILL to every process of the node. It stays down until ``bring_back``."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
@@ -91,7 +91,7 @@ class DemoControl:
             time.sleep(_DEAD_POLL_S)
 
     def bring_back(self, number: int) -> None:
-        """Start the node again; returns at once."""
+        """Restart the node, without waiting until it is ready."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
@@ -104,7 +104,7 @@ class DemoControl:
         done.wait()
 
     def start(self, node: Node) -> None:
-        """Start a dead node; a refusal ends the demo. Main thread only."""
+        """Start a stopped node, or end the demo if that fails. Main thread only."""
         try:
             node.start()
         except StartRefused as error:
@@ -115,7 +115,7 @@ class DemoControl:
         return node in self._held
 
     def wait_ready(self, *numbers: int, deadline_s: float = _READY_S_MAX) -> None:
-        """Until the nodes serve linearizable requests; says meanwhile what each is at.
+        """Wait until the nodes serve linearizable requests, and show their progress.
 
         Raises: StartRefused at the deadline.
         """
@@ -129,12 +129,12 @@ class DemoControl:
         return body
 
     def finish(self, code: int) -> None:
-        """Stop everything; the demo ends with ``code``."""
+        """Stop all nodes and end the demo with ``code``."""
         self._supervision.post(lambda: self._supervision.finish(code))
 
 
 class _Watched:
-    """A node of the demo as its progress is watched."""
+    """Adapts a demo node to the ``Watched`` protocol of the progress display."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -142,7 +142,7 @@ class _Watched:
         self.admin = node.config.admin.listen
 
     def ended(self) -> str | None:
-        # One that waits for room has no exit code, and says so itself.
+        # A node that waits for disk space has exit code 0, and its admin port reports the wait.
         if self._node.phase is not NodePhase.DEAD or not self._node.exit_code:
             return None
         return f"ended with {self._node.exit_code}: {_last_line(self._node)}"
@@ -174,7 +174,7 @@ class _Watched:
     help="admin port of the first node, the others follow (default 9400)",
 )
 def demo(nodes: int, data: str | None, s3_port: int, admin_port: int) -> None:
-    """Run a whole cluster on this machine; Ctrl-C stops it."""
+    """Run a whole cluster on this machine until Ctrl-C."""
     code = run_demo(nodes=nodes, data=data, s3_port=s3_port, admin_port=admin_port)
     raise SystemExit(code)
 
@@ -187,10 +187,11 @@ def run_demo(
     admin_port: int = 9400,
     walk: Walk | None = None,
 ) -> int:
-    """Run until Ctrl-C or SIGTERM, or until ``walk`` ends with a code that is not negative.
+    """Run until Ctrl-C or SIGTERM, or until ``walk`` returns a non-negative exit code.
 
-    Must be called in the main thread (children die with it); ``walk`` runs in another one once all nodes
-    are ready. A dead node is started again, except one that the walk killed. Raises: StartRefused.
+    Call this from the main thread, because children die with the thread that started them. ``walk``
+    runs in another thread once all nodes are ready. A node that dies is restarted, unless ``walk``
+    killed it. Raises: StartRefused.
     """
     console = Console(highlight=False, soft_wrap=True)
     directory = data or tempfile.mkdtemp(prefix="sos-demo-")
@@ -225,7 +226,7 @@ def _run(
 
 
 def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Node]:
-    """The nodes with their ports and directories. Raises: StartRefused; then nothing new stays behind."""
+    """Acquire the nodes' ports and directories. Raises: StartRefused, after removing new files."""
     memory = os.path.join(directory, _MEMORY)
     is_first = not os.path.exists(memory)
     problems, _ = check_data_path(os.path.abspath(directory), ())
@@ -249,14 +250,17 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
                 *(config.node.data for config in configs),
                 *([directory] if is_new else []),
             ]:
-                with suppress(OSError):  # somebody else's, or not empty
+                with suppress(OSError):  # The directory is not empty, or belongs to another user.
                     os.rmdir(path)
         raise
     return nodes
 
 
 class _Restarter:
-    """Starts a node again that died, unless it is held dead or keeps dying; one without room once there is some."""
+    """Restarts a dead node, unless a script killed it or it keeps failing.
+
+    A node whose disk is full is restarted once space is free.
+    """
 
     def __init__(self, control: DemoControl, supervision: Supervision) -> None:
         self._control = control
@@ -293,19 +297,19 @@ def _last_line(node: Node) -> str:
 
 
 def _show(control: DemoControl, walk: Walk | None) -> None:
-    """Wait, print, walk. A trouble ends the demo with one line; who reads no more ends it, too (`sos demo | head`)."""
+    """Run ``_tell`` and end the demo on an error or a closed pipe (`sos demo | head`)."""
     code = 1
     try:
         code = _tell(control, walk)
     except (StartRefused, OSError) as error:
         control.console.print(f"sos: {error}")
-    finally:  # rich leaves by SystemExit when the pipe is closed
+    finally:  # rich raises SystemExit when the pipe is closed.
         if code >= 0:
             control.finish(code)
 
 
 def _tell(control: DemoControl, walk: Walk | None) -> int:
-    """The exit code; negative: stay up."""
+    """Wait for the nodes, run ``walk``, and return the exit code. Negative means keep running."""
     started = time.monotonic()
     control.wait_ready(*range(1, len(control.nodes) + 1))
     control.console.print(f"ready after {time.monotonic() - started:.1f} s")
@@ -322,9 +326,8 @@ def _tell(control: DemoControl, walk: Walk | None) -> int:
     return code
 
 
-# --- configuration --------------------------------------------------------------------------------
 def _configs(count: int, directory: str, s3_port: int, admin_port: int) -> list[Config]:
-    """One configuration per node; ports between nodes and the cluster key are remembered in the directory."""
+    """One configuration per node. The node ports and cluster key are stored in ``directory``."""
     memory = _remembered(count, directory)
     names = [f"n{number}" for number in range(1, count + 1)]
     seeds = ",".join(
@@ -350,7 +353,7 @@ def _configs(count: int, directory: str, s3_port: int, admin_port: int) -> list[
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Memory:
-    """What a demo with ``--data`` needs again at its next start."""
+    """The state that a demo with ``--data`` needs at its next start."""
 
     cluster_key: str
     ports: list[int]
@@ -384,7 +387,7 @@ def _remembered(count: int, directory: str) -> _Memory:
 
 
 def _free_ports(count: int) -> list[int]:
-    """Pairs of free ports (node, blobs), from a random place so that two demos do not meet."""
+    """Find free pairs of node and blob ports. A random start keeps concurrent demos apart."""
     start = random.randrange(len(_NODE_PORTS))  # noqa: S311 - no secret
     found: list[int] = []
     for step in range(len(_NODE_PORTS)):

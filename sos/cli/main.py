@@ -1,10 +1,10 @@
-"""The `sos` command's entry. It imports nothing at its top: Ctrl-C in the first tenths of a second is no traceback."""
+"""The entry point of `sos`. Imports are deferred, so that an early Ctrl-C prints no traceback."""
 
 from __future__ import annotations
 
 
 def main() -> None:
-    """Run the command line; Ctrl-C ends it with 130 from here on."""
+    """Run the command line. Ctrl-C exits with code 130."""
     try:
         _open_standard_streams()
         from sos.cli.commands import run
@@ -15,13 +15,18 @@ def main() -> None:
 
 
 def _open_standard_streams() -> None:
-    """Where one was closed (`>&-`) the next file or socket would take its number, and lines of the log with it."""
+    """Open /dev/null for each standard stream that is closed, as after `>&-`.
+
+    Otherwise the next file or socket would get that descriptor, and log lines would be written to
+    it.
+    """
     import os
     import sys
 
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            descriptor = os.open(os.devnull, os.O_RDWR)  # the lowest free number: the stream's
+            # open() returns the lowest free descriptor, which is the stream's.
+            descriptor = os.open(os.devnull, os.O_RDWR)
             os.set_inheritable(descriptor, True)
             stream = open(descriptor, mode, encoding="utf-8", closefd=False)  # noqa: SIM115 - for good
             setattr(sys, name, stream)

@@ -1,4 +1,4 @@
-"""What `demo` prints for the next five minutes of a person's life: endpoints, keys, lines to paste."""
+"""The endpoints, keys and ready-to-paste client examples that `sos demo` prints."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from sos.config.loader import Address, Config
 def show_endpoints(
     console: Console, configs: Sequence[Config], *, access_key: str, secret_key: str
 ) -> None:
-    """Each block can be pasted as it is: no indentation, which Python's prompt refuses."""
+    """Print the examples. They are not indented, because Python's prompt rejects indentation."""
     config = configs[0]
     region, first = config.s3.region, config.s3.listen
     url = f"http://{first}"
@@ -67,7 +67,7 @@ def show_endpoints(
 
 
 def _own_command() -> str:
-    """How the shell that started this finds `sos`: an environment that is not active is on no PATH."""
+    """The command that runs this `sos`: a path, if its virtual environment is not on PATH."""
     own = Path(sys.prefix, "bin", "sos")
     found = shutil.which("sos")
     if found is not None and Path(found).resolve() == own.resolve():

@@ -21,7 +21,7 @@ def presign(
     expires_s: int = 86400,
     query: tuple[tuple[str, str], ...] = (),
 ) -> str:
-    """A URL that anybody may use for ``expires_s`` seconds; ``path`` as sent, percent-encoded."""
+    """A SigV4 presigned URL, valid for ``expires_s`` seconds. ``path`` is percent-encoded."""
     now = time.gmtime()
     stamp, date = time.strftime("%Y%m%dT%H%M%SZ", now), time.strftime("%Y%m%d", now)
     scope = f"{date}/{region}/s3/aws4_request"

@@ -1,4 +1,4 @@
-"""Shows what a person waits for while nodes start: one live line on a terminal, plain lines elsewhere."""
+"""Progress output for long commands: one live line on a terminal, and plain lines elsewhere."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from sos.config.model import Address
 
 READY: Final = "ready"
 _ASK_S: Final = 0.05
-_ANSWER_S_MAX: Final = 5.0  # the answer contains a read barrier, which may wait for a leader
-_REPEAT_S: Final = 2.0  # a plain line at least this often: silence looks like a hang
-_CHANGE_S: Final = 0.5  # and of states that pass by at most one in this time
+_ANSWER_S_MAX: Final = 5.0  # /status runs a read barrier, which may wait for a leader.
+_REPEAT_S: Final = 2.0  # Print a plain line at least this often, so the command does not seem hung.
+_CHANGE_S: Final = 0.5  # Print a changed state at most this often.
 _LOOK_S: Final = 0.02
 
 
 class Watched(Protocol):
-    """A node that is waited for."""
+    """A node whose startup is being watched."""
 
     @property
     def name(self) -> str: ...
@@ -33,17 +33,17 @@ class Watched(Protocol):
     def admin(self) -> Address: ...
 
     def ended(self) -> str | None:
-        """Why its processes do not run; None while they do."""
+        """Why the node's processes have exited, or None while they run."""
 
 
 class Progress:
-    """Waits until nodes serve, and tells meanwhile which one is waited for, and why."""
+    """Waits until nodes are ready, and shows what each is waiting for."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
 
     def wait_ready(self, nodes: Sequence[Watched], deadline_s: float) -> None:
-        """Until each serves linearizable requests. Raises: StartRefused at the deadline."""
+        """Wait until each node serves linearizable requests. Raises: StartRefused on timeout."""
         states = {node.name: "starting" for node in nodes}
         done = threading.Event()
         for node in nodes:
@@ -64,7 +64,7 @@ class Progress:
 
 
 class LiveLine:
-    """What is going on, after the seconds so far: rewritten on a terminal, elsewhere a line at each change."""
+    """Shows the elapsed time and a state: in place on a terminal, else as a line per change."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -83,7 +83,7 @@ class LiveLine:
             self._status.stop()
 
     def show(self, text: str) -> None:
-        """``text`` is what it is at now."""
+        """Set the current state to ``text``."""
         now = time.monotonic()
         elapsed = now - self._started
         if self._status is not None:
@@ -94,12 +94,12 @@ class LiveLine:
 
 
 def keep_cursor(console: Console) -> None:
-    """A live display hides it when it starts, and would leave it so after SIGTERM, SIGHUP or Ctrl-Z."""
+    """Show the cursor. A live display would leave it hidden after SIGTERM, SIGHUP or Ctrl-Z."""
     console.show_cursor(True)
 
 
 def _waits(states: Mapping[str, str]) -> str:
-    """What is not ready, in the order of the nodes; equal states are told once."""
+    """Describe the nodes that are not ready, grouped by state."""
     names: dict[str, list[str]] = {}
     for name, state in states.items():
         if state != READY:
@@ -108,7 +108,7 @@ def _waits(states: Mapping[str, str]) -> str:
 
 
 def _watch(node: Watched, states: dict[str, str], done: threading.Event) -> None:
-    """Keep ``states`` of this node true; a thread of its own, for a node may be slow to answer."""
+    """Poll one node into ``states``. Each node has a thread, because it may respond slowly."""
     while not done.is_set():
         states[node.name] = node_state(node.admin, node.ended)
         if states[node.name] == READY:
@@ -117,7 +117,7 @@ def _watch(node: Watched, states: dict[str, str], done: threading.Event) -> None
 
 
 def node_state(admin: Address, ended: Callable[[], str | None]) -> str:
-    """``READY``, or what the node is at, in a few words."""
+    """``READY``, or a short description of the node's state."""
     why = ended()
     if why is not None:
         return why

@@ -1,4 +1,4 @@
-"""`sos prove`: does a store that speaks S3 keep its word? Concurrent clients, and a verdict for each property."""
+"""`sos prove`: checks the consistency of any S3 store, with a verdict for each property."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ _COLOURS: Final = {
     Verdict.UNSUPPORTED: "dim",
     Verdict.INCONCLUSIVE: "yellow",
 }
-_PIPE_WIDTH: Final = 140  # where the output is no terminal
+_PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 _LIVE_S: Final = 0.25
 _LINE_S: Final = 5.0
 
@@ -152,13 +152,14 @@ def prove(
     ca: str | None,
     insecure: bool,
 ) -> None:
-    """Check whether any S3 endpoint keeps its word.
+    """Check the consistency guarantees of any S3 endpoint.
 
-    Several clients write, read, list, copy and compare-and-swap a few keys at a time, through all endpoints of one store,
-    and a checker looks for an order of events that explains every answer. All is done in a bucket of its own, which is
-    removed at the end.
+    Concurrent clients write, read, list, copy and compare-and-swap a few keys through all endpoints
+    of one store. A checker then searches for an order of events that explains every response. The
+    run uses its own bucket and removes it at the end.
 
-    Exit code 0 if all held (or is not supported), 1 if something was violated, 2 if it could not be judged.
+    The exit code is 0 if every supported property held, 1 if one was violated, and 2 if the run was
+    inconclusive.
     """
     if bool(endpoints) == local:
         raise click.UsageError("give the endpoints of one store, or --local")
@@ -174,19 +175,19 @@ def prove(
         cluster = LocalCluster()
         parsed, credentials = cluster.endpoints(), cluster.credentials
     else:
-        secret_key = (secret_key or "").strip("\r\n\t")  # as read from a CRLF file
+        secret_key = (secret_key or "").strip("\r\n\t")  # The key may come from a CRLF file.
         if not access_key or not secret_key:
             raise click.UsageError(
                 "--access-key and --secret-key are needed (or AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY)"
             )
         if _is_from_environment("session_token") and not _is_from_environment("access_key"):
-            session_token = ""  # that of other keys
+            session_token = ""  # The token belongs to the keys in the environment.
         credentials = Credentials(
             access_key=access_key, secret_key=secret_key, region=region, session_token=session_token
         )
         parsed = _parse(endpoints, _trust(ca, insecure))
         _empty(files)
-    extras = frozenset() if local else EXTRAS  # SOS promises them
+    extras = frozenset() if local else EXTRAS  # SOS guarantees the optional properties.
     plan = Plan(
         endpoints=parsed, credentials=credentials, bucket=bucket, seconds=minutes * 60,
         clients=max(clients, len(parsed)), is_absent_ok=not local,
@@ -215,7 +216,7 @@ def prove(
 
 
 class _Output:
-    """Standard output or error, also when nobody reads it any more: the verdict and its exit code come all the same."""
+    """Wraps stdout or stderr so that a closed pipe does not affect the reports or exit code."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
@@ -238,14 +239,14 @@ class _Output:
             self._let_go()
 
     def _let_go(self) -> None:
-        """A closed pipe, or a terminal that is gone: what is written from now on goes nowhere."""
+        """Redirect the stream to /dev/null after its pipe or terminal has closed."""
         nowhere = os.open(os.devnull, os.O_WRONLY)
         os.dup2(nowhere, self._stream.fileno())
         os.close(nowhere)
 
 
 def _end(why: str, code: int) -> NoReturn:
-    """One line, as of any command that fails, and an exit code that accuses nobody."""
+    """Print one error line and exit with ``code``, which must not be that of a violation."""
     output = _Output(sys.stderr)
     output.write(f"sos: {why}\n")
     output.flush()
@@ -257,7 +258,10 @@ def _is_from_environment(option: str) -> bool:
 
 
 def _empty(files: Iterable[Path]) -> None:
-    """Before anything is asked: an old report must not stand for this run, however it ends. Raises: UsageError."""
+    """Truncate the report files, so that an old report cannot pass for this run's.
+
+    Raises: UsageError.
+    """
     for path in files:
         try:
             path.open("w").close()
@@ -289,14 +293,17 @@ def _trusting(ca: str) -> ssl.SSLContext:
         # An empty ``cadata`` would select the system's certificates.
         if text := clean_pem(read_file(ca)).decode("ascii", "ignore"):
             return ssl.create_default_context(cadata=text)
-    return ssl.create_default_context(cafile=ca)  # reads more kinds of PEM, or names the error
+    # ``cafile`` accepts more kinds of PEM, and otherwise reports the error.
+    return ssl.create_default_context(cafile=ca)
 
 
-# --- while it runs --------------------------------------------------------------------------------
 async def _run(
     run: Run, console: Console, cluster: LocalCluster | None, faults: Sequence[str]
 ) -> tuple[Report, bool]:
-    """The report, and whether Ctrl-C came: once it ends the asking, twice all but the cleaning, three times that, too."""
+    """Run the check. Returns the report, and whether the run was interrupted.
+
+    The first Ctrl-C ends the workload, the second skips to the cleanup, and the third aborts that.
+    """
     task = asyncio.create_task(run.run() if cluster is None else check_local(run, cluster, faults))
     interrupts = 0
 
@@ -317,7 +324,7 @@ async def _run(
 
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # `nohup`
+        if signal.getsignal(number) is not signal.SIG_IGN:  # Respect nohup.
             loop.add_signal_handler(number, interrupt)
     progress = asyncio.create_task(_show_progress(run, console))
     try:
@@ -331,7 +338,7 @@ async def _run(
 
 
 async def _show_progress(run: Run, console: Console) -> None:
-    """A live table on a terminal; elsewhere a line every few seconds, and one for each violation."""
+    """Show a live table on a terminal. Elsewhere, print a line periodically and per violation."""
     if console.is_terminal:
         with Live(console=console, auto_refresh=False, transient=True) as live:
             while True:
@@ -369,9 +376,8 @@ def _live(run: Run) -> RenderableType:
     return Group(Text(_line(run).strip(), "bold"), table)
 
 
-# --- afterwards -----------------------------------------------------------------------------------
 def _print(console: Console, report: Report) -> None:
-    """The verdict, then the evidence."""
+    """Print the verdict, followed by the evidence."""
     colour = _COLOURS[report.verdict]
     console.print(Text(f"\n{headline(report)}", colour), soft_wrap=True)
     console.print(Text(basis(report), "dim"), soft_wrap=True)
@@ -393,7 +399,7 @@ def _print(console: Console, report: Report) -> None:
 
 
 def _write(report: Report, json_file: Path | None, html_file: Path | None) -> list[str]:
-    """The files; what became of each."""
+    """Write the report files, and return one status line for each."""
     told = []
     for path, write in ((json_file, to_document), (html_file, render)):
         if path is None:
@@ -401,7 +407,7 @@ def _write(report: Report, json_file: Path | None, html_file: Path | None) -> li
         try:
             path.write_text(write(report), encoding="utf-8")
             told.append(f"written: {path}")
-        except OSError as error:  # the verdict stands
+        except OSError as error:  # A failed write does not change the verdict.
             told.append(f"{path} cannot be written: {error.strerror}")
     return told
 
@@ -432,7 +438,8 @@ def _print_story(console: Console, name: Text, finding: Finding) -> None:
         soft_wrap=True,
     )
     table = Table(box=None, pad_edge=False, show_header=False, padding=(0, 2, 0, 0))
-    for is_whole in (True, True, True, False, False, False):  # when, who, where: never in two lines
+    # The time, client and endpoint columns never wrap.
+    for is_whole in (True, True, True, False, False, False):
         table.add_column(no_wrap=is_whole, overflow="fold")
     for line in story.lines:
         stop = "..." if line.stop is None else format_time(line.stop)

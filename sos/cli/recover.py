@@ -1,4 +1,4 @@
-"""`sos recover`: go on with what survived when a majority of the members is lost for good."""
+"""`sos recover`: continues a cluster with its survivors after a majority is permanently lost."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from sos.raft.epochs import count_of
 
 
 class _Heard(Enum):
-    """What is at a member's address."""
+    """The result of probing a member's node address."""
 
     NOBODY = auto()
-    NO_SIGN = auto()  # not even a refusal
+    NO_SIGN = auto()  # The connection attempt timed out.
     SILENCE = auto()
     ANSWER = auto()
 
@@ -35,7 +35,7 @@ class _Heard(Enum):
 @click.option("--only", required=True, metavar="NAME,...", help="all members that survived")
 @click.option(
     "--epoch",
-    type=click.IntRange(0, 2**31 - 1),  # half of its field in a claim
+    type=click.IntRange(0, 2**31 - 1),  # Half the range of the epoch field in the handshake.
     default=0,
     help="that another survivor began: its command prints it",
 )
@@ -64,7 +64,11 @@ def recover(
     bodies_from: tuple[str, ...],
     yes: bool,
 ) -> None:
-    """Go on with the survivors of a lost majority."""
+    """Continue with the surviving members after a majority is lost.
+
+    Run this on the data directory of each survivor while it is stopped. The command shows what may
+    be lost and asks before it changes anything.
+    """
     names = split_list(only)
     if bodies_from and len(set(names)) > 1:
         raise click.UsageError("--bodies-from is for a node that goes on alone: name one in --only")
@@ -92,7 +96,10 @@ def recover(
 
 
 def _refuse_living(survey: Survey, plan: Plan) -> None:
-    """A running member would end, or go on as a cluster of its own. Raises: CommandFailed."""
+    """Fail if a member that must be stopped still responds. Raises: CommandFailed.
+
+    A running member would later exit, or continue as a separate cluster.
+    """
     with ThreadPoolExecutor() as pool:
         heard = {
             f"{one.name} at {one.address}": pool.submit(_knock, one.address) for one in plan.idle
@@ -129,7 +136,10 @@ def _refuse_living(survey: Survey, plan: Plan) -> None:
 
 
 def _knock(address: str) -> _Heard:
-    """The kernel takes a connection also for a process that stands still; only one that runs closes it in turn."""
+    """Connect, half-close, and wait for the peer to close.
+
+    The kernel also accepts connections for a suspended process, but only a running one closes them.
+    """
     place = parse_address(address)
     try:
         connection = socket.create_connection((place.host, place.port), timeout=PEER_CONNECT_S_MAX)
@@ -137,7 +147,7 @@ def _knock(address: str) -> _Heard:
         return _Heard.NO_SIGN
     except OSError:
         return _Heard.NOBODY
-    with connection, suppress(OSError):  # a reset is an answer, too
+    with connection, suppress(OSError):  # A reset also counts as a response.
         connection.settimeout(PEER_DEAD_S)
         connection.shutdown(socket.SHUT_WR)
         try:
@@ -148,7 +158,7 @@ def _knock(address: str) -> _Heard:
 
 
 def _picture(survey: Survey, plan: Plan) -> list[str]:
-    """Who goes on, and what may be lost."""
+    """Describe which members continue and what may be lost."""
     lines = [
         f"members: {', '.join(member.node for member in survey.members.members)}",
         f"go on:   {', '.join(member.node for member in plan.survivors.members)}",
@@ -196,7 +206,7 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
 
 
 def next_steps(survey: Survey, plan: Plan) -> list[str]:
-    """What is to be done after the command."""
+    """The instructions to print after the recovery."""
     node = survey.node
     joined = [m.name for m in survey.members.members if m.node not in plan.survivors.nodes]
     if plan.is_done and joined:

@@ -1,4 +1,4 @@
-"""`sos rejoin`: a stopped node comes back as an empty member, or its directory is declared to be no copy."""
+"""`sos rejoin`: resets a stopped node to an empty member, or accepts a moved data directory."""
 
 from __future__ import annotations
 
@@ -32,7 +32,15 @@ from sos.raft.members import Member, MemberList
 )
 @click.option("--yes", is_flag=True, help="do not ask")
 def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool) -> None:
-    """Bring a stopped node back as an empty member."""
+    """Rebuild a stopped node from its peers, or accept a moved directory.
+
+    Without --moved, the node's log and catalog go to DIR/quarantine and its blobs stay. At its next
+    start, the node rebuilds from the other members, of which a majority must be running.
+
+    With --moved, all data is kept. Use it after you have moved or copied the directory of a stopped
+    node to another disk or machine. This is safe if the node has not run since the copy was made.
+    Do not use it on an older backup.
+    """
     if moved:
         question = (
             f"Did no node ever run on a newer state of {directory} than this one? If one did, writes that were "
@@ -44,13 +52,15 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
             "majority of the other members, which has to run, heals it"
         )
     disk, clock = OwnersDisk(), SystemClock()
-    lock_stopped(disk, directory).close()  # no question about what cannot be done
+    # Fail before prompting if the node runs or the directory is unusable.
+    lock_stopped(disk, directory).close()
     if not yes:
         confirm(question)
     if moved:
         click.echo(declare_moved(disk, directory))
         return
-    with closing(lock_stopped(disk, directory)):  # this cleans up as a start does
+    # Reading the list cleans up the directory as a start does.
+    with closing(lock_stopped(disk, directory)):
         members = member_list(disk, directory, clock)
     said = rejoin_empty(
         disk,
@@ -66,7 +76,7 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
 
 
 def _is_served(members: MemberList, name: str) -> bool:
-    """Whether a majority goes on without the stopped node: then at least one of its S3 endpoints answers."""
+    """Whether the cluster has a quorum without node ``name``, judged by its S3 endpoints."""
     others = [one for one in members.members if one.s3_address and one.name != name]
     answers: SimpleQueue[bool] = SimpleQueue()
 
@@ -77,16 +87,18 @@ def _is_served(members: MemberList, name: str) -> bool:
         finally:
             answers.put(serves)
 
-    for member in others:  # no pool: its end waits for one that stands still, also after Ctrl-C
+    # Daemon threads, because a pool would wait for a hung member on exit, even after Ctrl-C.
+    for member in others:
         threading.Thread(target=ask, args=(member,), daemon=True).start()
     return any(answers.get() for _ in others)
 
 
 def _serves(member: Member) -> bool:
-    """A majority is needed to say that a bucket is not there, or none of the caller's; the answer is 503 without one."""
+    """Probe a member with HeadBucket. A 404 or 403 needs a quorum; without one the reply is 503."""
     node, s3 = parse_address(member.address), parse_address(member.s3_address)
     host, timeout_s = reached_at(s3, node.host).host, READ_BARRIER_S_MAX + 2.0
-    trusting = ssl.create_default_context()  # nothing secret is sent, and nothing but a number read
+    # The certificate is not verified: the probe sends no secret and reads only the status.
+    trusting = ssl.create_default_context()
     trusting.check_hostname = False
     trusting.verify_mode = ssl.CERT_NONE
     for connection in (
@@ -96,10 +108,11 @@ def _serves(member: Member) -> bool:
         try:
             connection.request("HEAD", "/sos-rejoin-asks")
             answer = connection.getresponse()
-            is_s3 = answer.getheader("x-amz-request-id") is not None  # and no page of a proxy
+            # A proxy's error page lacks this header.
+            is_s3 = answer.getheader("x-amz-request-id") is not None
             return is_s3 and answer.status < http.client.INTERNAL_SERVER_ERROR
         except (OSError, http.client.HTTPException):
-            continue  # refused, or the other protocol
+            continue  # The connection failed, or the port uses the other protocol.
         finally:
             connection.close()
     return False

@@ -1,4 +1,4 @@
-"""`sos verify DIR`: is everything in a stopped node's directory as it was written?"""
+"""`sos verify DIR`: checks the data directory of a stopped node for corruption."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ _ADVICE = "delete nothing, and start the node: it mends from the others, or says
 @click.argument("directory", type=UserPath(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="one JSON object")
 def verify(directory: Path, as_json: bool) -> None:
-    """Read every record and every blob in DIRECTORY of a stopped node; nothing is changed.
+    """Check every record and blob in the DIRECTORY of a stopped node, without changing it.
 
-    One line for each finding; exit code 1 when something is damaged, 2 when it cannot be checked.
+    Prints one line for each finding. The exit code is 1 if something is damaged, and 2 if the
+    directory cannot be checked.
     """
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
     found: list[Finding] = []

@@ -15,8 +15,8 @@ from typing import Final
 from sos.base.text_input import BYTE_ORDER_MARK, decode_text, trim
 
 CLUSTER_KEY_CHARS_MIN: Final = 16
-_KEY_CHARS_MAX: Final = 4096  # the rest of a key file is not part of the key
-_PEERS_MAX: Final = 256  # unauthenticated callers choose their own names
+_KEY_CHARS_MAX: Final = 4096  # The rest of a key file is ignored.
+_PEERS_MAX: Final = 256  # Unauthenticated peers choose their own names.
 
 
 def key_from_file(content: bytes) -> str:
@@ -39,7 +39,7 @@ def plain_key(key: str) -> str:
 def _spellings(key: bytes) -> tuple[bytes, ...]:
     try:
         plain = plain_key(key.decode())
-    except UnicodeDecodeError:  # the random key of a node that was given none
+    except UnicodeDecodeError:  # A node without a configured key uses random bytes.
         return (key,)
     return tuple(dict.fromkeys((key, plain.encode(), (BYTE_ORDER_MARK + plain).encode())))
 
@@ -47,7 +47,7 @@ def _spellings(key: bytes) -> tuple[bytes, ...]:
 @dataclass(slots=True)
 class _Choice:
     index: int = 0
-    rejections: int = 0  # since the last successful handshake
+    rejections: int = 0  # Counted since the last successful handshake.
     is_confirmed: bool = False
 
 
@@ -68,9 +68,9 @@ class KeyRing:
         choice.index, choice.rejections, choice.is_confirmed = self.spellings.index(key), 0, True
 
     def reject(self, peer: str, key: bytes) -> bool:
-        """Move on to the next spelling. Returns whether ``peer`` has not rejected them all yet."""
+        """Move on to the next spelling. Returns whether a spelling is left for ``peer`` to try."""
         choice = self._choice(peer)
-        if self.spellings[choice.index] == key:  # concurrent attempts count once
+        if self.spellings[choice.index] == key:  # Concurrent attempts count once.
             choice.index = (choice.index + 1) % len(self.spellings)
             choice.rejections += 1
             choice.is_confirmed = False

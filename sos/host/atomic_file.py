@@ -1,4 +1,4 @@
-"""Small files of a data directory: replaced in one step, and where a person may read them, JSON with its CRC."""
+"""Atomic replacement of small files, and a checksummed JSON format for them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ _TEMPORARY_SUFFIX: Final = ".tmp"
 
 
 def encode_document(document: Mapping[str, Any]) -> bytes:
-    """One line of JSON, one line with its CRC."""
+    """Encode ``document`` as one line of JSON, followed by a line with its CRC32."""
     body = json.dumps(document, separators=(",", ":"), sort_keys=True).encode() + b"\n"
     return body + _check_line(body)
 
 
 def decode_document(data: bytes) -> dict[str, Any] | None:
-    """None if the bytes fail their check."""
+    """The inverse of ``encode_document``. Returns None if the checksum does not match."""
     body, newline, check = data.partition(b"\n")
     body += newline
     if check != _check_line(body):
@@ -36,7 +36,9 @@ def _check_line(body: bytes) -> bytes:
 def write_file(
     disk: Disk, directory: str, name: str, data: bytes | Callable[[FileIdentity], bytes]
 ) -> None:
-    """Replace a file in one step; durable when it returns. ``data`` may depend on which file it becomes.
+    """Replace a file atomically and durably.
+
+    ``data`` may be a function, for content that depends on the identity of the new file.
 
     Raises: OSError, FatalStop.
     """
@@ -55,8 +57,8 @@ def write_file(
 
 
 def read_file(disk: Disk, path: str) -> bytes | None:
-    """The whole file, None if there is none. Raises: OSError."""
-    try:  # not ``exists``: that says no, too, where this process may not look
+    """The content of the file, or None if it does not exist. Raises: OSError."""
+    try:  # ``exists`` would also report an inaccessible file as missing.
         file = disk.open(path)
     except (FileNotFoundError, NotADirectoryError):
         return None

@@ -26,7 +26,8 @@ def _quotas(groups: Path, own_groups: Path) -> Iterator[int]:
         group = Path(path.strip("/"))
         for level in (group, *group.parents):
             fields = " ".join(_read(root / level / name) for name in names).split()
-            if len(fields) == 2 and all(field.isdecimal() for field in fields):  # not "max" or -1
+            # "max" and -1 mean no quota.
+            if len(fields) == 2 and all(field.isdecimal() for field in fields):
                 quota_us, period_us = map(int, fields)
                 yield -(-quota_us // period_us)
 

@@ -1,9 +1,7 @@
-"""The one way to durable files: two small protocols, and the machine's own disk behind them.
+"""The implementation of ``Disk`` and ``File`` on the machine's file systems.
 
-Journal, vote, identity and blobs reach files only through these, so that tests can put a simulated
-disk in their place and build every state that a crash may leave (``tests/support/faults/simdisk.py``).
-A failed sync raises ``FatalStop`` and is never tried again: Linux drops the dirty pages of a failed
-fsync and lets the next one succeed, so a second attempt would report as durable what is lost.
+A failed sync raises ``FatalStop`` and is never retried. Linux drops the dirty pages of a failed
+fsync and lets the next one succeed, so a retry would report lost data as durable.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ _Target = TypeVar("_Target")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FileIdentity:
-    """What a copy of a file does not share with it. ``birth_ns`` is 0 where the file system has none."""
+    """Distinguishes a file from its copies. ``birth_ns`` is 0 if the birth time is unknown."""
 
     inode: int
     birth_ns: int
@@ -46,33 +44,37 @@ class FileIdentity:
     def matches(self, other: FileIdentity) -> bool:
         """Whether both describe the same file.
 
-        Birth times count only if both are known: another C library or seccomp profile may hide them.
+        Birth times count only if both are known, because another C library or seccomp profile may
+        hide them.
         """
         is_birth_known = self.birth_ns != 0 and other.birth_ns != 0
         return self.inode == other.inode and (not is_birth_known or self.birth_ns == other.birth_ns)
 
 
 class File(Protocol):
-    """An open file. There is no position: every access names its offset."""
+    """An open file. It has no position, so every access gives an offset."""
 
     def pwrite(self, data: _Bytes, offset: int) -> None:
-        """Write all of ``data``. Raises: DiskFull (a part may be written), OSError."""
+        """Write all of ``data``. Raises: DiskFull (possibly after a partial write), OSError."""
         ...
 
     def pread(self, count: int, offset: int) -> bytes:
-        """``count`` bytes, fewer only at the end of the file. Raises: OSError."""
+        """Read ``count`` bytes, or fewer at the end of the file. Raises: OSError."""
         ...
 
     def fsync(self) -> None:
-        """Content and metadata survive power loss. Raises: FatalStop."""
+        """Make the content and metadata durable. Raises: FatalStop."""
         ...
 
     def fdatasync(self) -> None:
-        """Content, and what is needed to read it, survives power loss. Raises: FatalStop."""
+        """Make the content, and the metadata needed to read it, durable. Raises: FatalStop."""
         ...
 
     def fallocate(self, offset: int, count: int) -> None:
-        """Reserve space; the file grows to hold it and reads as zeros there. Raises: DiskFull."""
+        """Reserve space. The file grows if needed, and new space reads as zeros.
+
+        Raises: DiskFull.
+        """
         ...
 
     def truncate(self, size_bytes: int) -> None: ...
@@ -80,28 +82,28 @@ class File(Protocol):
     def size(self) -> int: ...
 
     def drop_cache(self) -> None:
-        """Take clean pages out of memory: the next read asks the disk."""
+        """Evict clean pages from the page cache, so that the next read reaches the disk."""
         ...
 
     def identity(self) -> FileIdentity: ...
 
     def close(self) -> None:
-        """Give the descriptor back; may be called twice. Makes nothing durable."""
+        """Close the file without syncing it. A second call does nothing."""
         ...
 
 
 class Lock(Protocol):
-    """An exclusive lock that ends with ``close`` or with the process, however that dies."""
+    """An exclusive lock that is released by ``close`` or when the process dies."""
 
     def close(self) -> None: ...
 
 
 @runtime_checkable
 class Disk(Protocol):
-    """Names and directories. A changed name is durable only after ``fsync_directory`` of its parent."""
+    """A file system. A change of a name is durable only after its directory is synced."""
 
     def create(self, path: str) -> File:
-        """A new file, readable and writable by the owner alone. Raises: FileExistsError, DiskFull."""
+        """Create a file that only its owner can access. Raises: FileExistsError, DiskFull."""
         ...
 
     def open(self, path: str, *, writable: bool = False) -> File:
@@ -109,7 +111,7 @@ class Disk(Protocol):
         ...
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file another name, replacing what had it, in one step."""
+        """Rename a file atomically, replacing any file at ``new``."""
         ...
 
     def unlink(self, path: str) -> None: ...
@@ -119,13 +121,14 @@ class Disk(Protocol):
     def rmdir(self, path: str) -> None: ...
 
     def fsync_directory(self, path: str) -> None:
-        """The names in ``path`` survive power loss. Raises: FatalStop."""
+        """Make the names in ``path`` durable. Raises: FatalStop."""
         ...
 
     def syncing_directory(self, path: str) -> AbstractContextManager[None]:
-        """``fsync_directory`` at the end of the block, for a directory that others sync too.
+        """Sync a directory at the end of the block. Use this if other threads also sync it.
 
-        It also fails if a sync of theirs did meanwhile: that is told only to descriptors that were open then (fsync(2), EIO).
+        The directory is opened before the block, so the sync also fails if a concurrent one did.
+        Linux reports that error only to descriptors that were open at the time (fsync(2)).
         """
         ...
 
@@ -134,9 +137,10 @@ class Disk(Protocol):
         ...
 
     def exists(self, path: str) -> bool:
-        """Also False where the inode has rotted, or this process may not look: to tell those apart, open or list it.
+        """Whether ``path`` exists.
 
-        Raises: OSError, of a shortage.
+        The result is also False if the inode is corrupt or access is denied. Open or list the path
+        to distinguish those cases. Raises: OSError for a resource shortage.
         """
         ...
 
@@ -145,16 +149,19 @@ class Disk(Protocol):
     def size(self, path: str) -> int: ...
 
     def lock(self, path: str) -> Lock:
-        """Lock ``path`` (made if absent) against other processes. Raises: StartRefused if it is held."""
+        """Lock ``path`` against other processes, creating it if needed.
+
+        Raises: StartRefused if another process holds the lock.
+        """
         ...
 
 
 def preallocate(descriptor: int, offset: int, count: int) -> None:
     """Allocate disk blocks for a range of a file.
 
-    Where the file system has no ``fallocate``, glibc writes to each block and musl reports
-    EOPNOTSUPP. This function then appends zeros up to the end of the range. It never writes inside
-    the file, where it could race with another writer. Raises: OSError.
+    If the file system has no ``fallocate``, glibc writes to each block and musl reports EOPNOTSUPP.
+    This function then appends zeros up to the end of the range. It never writes inside the file,
+    where it could race with another writer. Raises: OSError.
     """
     try:
         os.posix_fallocate(descriptor, offset, count)
@@ -169,9 +176,9 @@ def preallocate(descriptor: int, offset: int, count: int) -> None:
 def write_all(
     pwrite: Callable[[_Target, _Bytes, int], int], target: _Target, data: _Bytes, offset: int
 ) -> None:
-    """All of ``data`` by a call that may take a part of it, as ``os.pwrite`` may (POSIX write).
+    """Write all of ``data`` with a function that may write only a part, like ``os.pwrite``.
 
-    It goes on after a short write: the next call says why it was short. Raises: what ``pwrite`` does.
+    After a short write, the next call either continues or raises the cause.
     """
     done = pwrite(target, data, offset)
     while done < len(data):
@@ -179,7 +186,7 @@ def write_all(
 
 
 class SystemFile:
-    """A descriptor of the operating system."""
+    """A ``File`` backed by a file descriptor."""
 
     __slots__ = ("_fd", "_path")
 
@@ -196,14 +203,14 @@ class SystemFile:
     def pread(self, count: int, offset: int) -> bytes:
         try:
             data = os.pread(self._fd, count, offset)
-        except IsADirectoryError as error:  # it opens like a file
+        except IsADirectoryError as error:  # Opening a directory for reading succeeds.
             error.filename = self._path
             raise
         if len(data) == count or not data:
             return data
         parts = [data]
         done = len(data)
-        while done < count:  # one read returns at most 2 GiB, and a signal may cut it
+        while done < count:  # One read returns at most 2 GiB, and a signal may shorten it.
             data = os.pread(self._fd, count - done, offset + done)
             if not data:
                 break
@@ -212,7 +219,7 @@ class SystemFile:
         return b"".join(parts)
 
     def pread_into(self, buffer: memoryview, offset: int) -> int:
-        """Fill ``buffer``, or as much of it as there is; how much."""
+        """Fill ``buffer``, stopping at the end of the file. Returns the number of bytes read."""
         done = 0
         while done < len(buffer):
             count = os.preadv(self._fd, [buffer[done:]], offset + done)
@@ -222,8 +229,11 @@ class SystemFile:
         return done
 
     def pread_direct(self, buffer: memoryview, offset: int) -> int:
-        """As ``pread_into``, past the page cache if all is aligned to 4 KiB; of files that never change under their name."""
-        with suppress(OSError):  # what is wrong with the file itself, an ordinary read tells
+        """Like ``pread_into``, but bypass the page cache if everything is aligned to 4 KiB.
+
+        This reopens the path, so use it only for files that are never replaced.
+        """
+        with suppress(OSError):  # The buffered read below reports any real problem.
             fd = os.open(self._path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
             with closing(SystemFile(fd, self._path)) as direct:
                 return direct.pread_into(buffer, offset)
@@ -254,7 +264,7 @@ class SystemFile:
         return os.fstat(self._fd).st_size
 
     def drop_cache(self) -> None:
-        """Take the file's clean pages out of the page cache, so that the next read asks the disk; begin to write the others."""
+        """Evict the file's clean pages from the page cache, and start writing its dirty pages."""
         os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def identity(self) -> FileIdentity:
@@ -266,13 +276,13 @@ class SystemFile:
             try:
                 os.close(fd)
             except OSError as error:
-                # Only what was synced counts, and a failed sync must stay in sight.
+                # Only synced data counts, and an error here must not mask a failed sync.
                 if error.errno == errno.EBADF:
                     raise
 
 
 class SystemLock:
-    """An ``flock`` of the operating system, held by an open descriptor."""
+    """An ``flock`` that is held through an open descriptor."""
 
     __slots__ = ("_fd",)
 
@@ -286,7 +296,10 @@ class SystemLock:
 
 
 def name_exists(path: str | os.PathLike[str]) -> bool:
-    """As ``os.path.lexists``, which also says no where the kernel lacks memory to look. Raises: OSError, of a shortage."""
+    """Like ``os.path.lexists``, but raises OSError for a resource shortage.
+
+    ``lexists`` would report an existing file as missing when the kernel is out of memory.
+    """
     try:
         os.lstat(path)
     except OSError as error:
@@ -297,7 +310,7 @@ def name_exists(path: str | os.PathLike[str]) -> bool:
 
 
 class DirectoryMark:
-    """Remembers the directory that a path leads to, to tell it from one that a mount puts in its place."""
+    """Detects that a path leads to a different directory than before, as after a mount."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -305,7 +318,7 @@ class DirectoryMark:
         self.is_replaced()
 
     def is_replaced(self) -> bool:
-        """No while the path cannot be looked at: that is told where a file is needed."""
+        """False while the path is inaccessible. Code that needs a file there reports that error."""
         try:
             now = os.stat(self._path)
         except OSError:
@@ -315,7 +328,7 @@ class DirectoryMark:
 
 
 class SystemLooks:
-    """What the machine's file systems tell without being changed: the half of ``Disk`` that a verification shares."""
+    """The read-only methods of ``Disk``, which `sos verify` also uses."""
 
     def listing(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
@@ -331,7 +344,7 @@ class SystemLooks:
 
 
 class SystemDisk(SystemLooks):
-    """The machine's file systems. Files are 0600 and directories 0700: they hold keys and users' bytes."""
+    """The real ``Disk``. Files are 0600 and directories 0700, as they hold keys and user data."""
 
     def create(self, path: str) -> SystemFile:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -345,11 +358,11 @@ class SystemDisk(SystemLooks):
         return self._file(os.open(path, flags), path)
 
     def _file(self, fd: int, path: str) -> SystemFile:
-        """What ``create`` and ``open`` give; a descendant may give something that knows more."""
+        """Wrap a descriptor for ``create`` and ``open``. Subclasses may override this."""
         return SystemFile(fd, path)
 
     def open_direct(self, path: str) -> SystemFile | None:
-        """``path`` for writes past the page cache, aligned to 4 KiB; ``None`` where the file system has no such thing."""
+        """Open ``path`` for O_DIRECT writes, aligned to 4 KiB. Returns None if unsupported."""
         try:
             return SystemFile(os.open(path, os.O_WRONLY | os.O_DIRECT | os.O_CLOEXEC), path)
         except OSError as error:
@@ -366,7 +379,7 @@ class SystemDisk(SystemLooks):
     def unlink(self, path: str) -> None:
         try:
             os.unlink(path)
-        except OSError as error:  # where blocks are copied on write, it needs one
+        except OSError as error:  # On a copy-on-write file system, unlinking needs space.
             raise _told_apart(error, path) from error
 
     def mkdir(self, path: str) -> None:
@@ -399,9 +412,9 @@ class SystemDisk(SystemLooks):
 
 
 class OwnersDisk(SystemDisk):
-    """For a person's command on a node's directory: what it makes there belongs to the owner of the directory.
+    """A ``Disk`` for offline commands. New files get the owner of their directory.
 
-    Else `sudo sos rejoin` leaves files of root that the node, a user without rights, cannot open.
+    Otherwise `sudo sos rejoin` would leave files that the unprivileged node cannot open.
     """
 
     def create(self, path: str) -> SystemFile:
@@ -432,37 +445,43 @@ def _give_to_owner(path: str) -> None:
 
 
 def give_all_to_owner(path: str) -> None:
-    """The same for what a library made in directory ``path``."""
+    """Give ``path`` and everything that a library created in it to the owner of its parent."""
     for directory, _, files in os.walk(path):
         for name in (directory, *(os.path.join(directory, file) for file in files)):
             _give_to_owner(name)
 
 
 def sync_failed(path: str, error: OSError) -> FatalStop:
-    """The stop that follows a failed sync."""
+    """The fatal error for a failed sync."""
     return FatalStop(f"sync of {path} failed: {error.strerror}", exit_code=EXIT_DISK)
 
 
 def is_no_space(error: BaseException | None) -> bool:
-    """Whether ``error`` means that a write found no room."""
+    """Whether ``error`` reports a full disk or an exceeded quota."""
     return isinstance(error, OSError) and error.errno in _NO_SPACE
 
 
 def only_lacked_room(error: BaseException) -> bool:
-    """Whether ``error`` is a ``DiskFull``, or the stop made of one. A sync may say ENOSPC, too, but never raises that."""
+    """Whether ``error`` is a ``DiskFull``, or a stop that one caused.
+
+    A sync can also fail with ENOSPC, but it never raises ``DiskFull``.
+    """
     while (
         isinstance(error, FatalStop | StartRefused)
         and error.exit_code == EXIT_DISK
         and error.__cause__
     ):
         error = error.__cause__
-    # Not while it cleaned up after another error, which may have been that of a sync.
+    # Exclude a DiskFull during cleanup after another error, which may have been a failed sync.
     return isinstance(error, DiskFull) and (error.__cause__ or error).__context__ is None
 
 
 @contextmanager
 def telling_full(path: str | os.PathLike[str]) -> Iterator[None]:
-    """Around calls that make or write ``path`` past a ``Disk``; never around a sync. Raises: DiskFull for no space."""
+    """Convert ENOSPC and EDQUOT to ``DiskFull`` for writes to ``path`` that bypass ``Disk``.
+
+    Never use this around a sync.
+    """
     try:
         yield
     except OSError as error:
@@ -477,7 +496,7 @@ def is_disk_fault(error: BaseException | None) -> bool:
 
 
 def start_refusal(path: str, error: OSError) -> StartRefused | None:
-    """The refusal of a start in ``path`` if its disk is to blame for ``error``: it is full, or fails."""
+    """The startup error for data directory ``path`` if its disk is full or failing, else None."""
     if is_no_space(error):
         told = "no space is left on its disk; free some, then start again: nothing is lost"
     elif is_disk_fault(error):
@@ -488,7 +507,10 @@ def start_refusal(path: str, error: OSError) -> StartRefused | None:
 
 
 def misplaced(error: BaseException) -> StartRefused | None:
-    """The refusal if ``error``, or what made it a stop, met a file for a directory or the reverse: no disk and no bug does that."""
+    """The startup error if ``error`` met a file in place of a directory, or the reverse.
+
+    Such an error comes from a manual change, not from a disk fault or a bug.
+    """
     met = error.__cause__ if isinstance(error, FatalStop) else error
     if not isinstance(met, IsADirectoryError | NotADirectoryError) or met.filename is None:
         return None
@@ -499,7 +521,7 @@ def misplaced(error: BaseException) -> StartRefused | None:
 
 
 def lock_is_held(path: str) -> StartRefused:
-    """The refusal of a second process over one lock file."""
+    """The startup error for a lock file that another process holds."""
     directory = os.path.dirname(path)
     return StartRefused(
         f"data directory {directory} is in use by another process: stop that one first, "
@@ -508,13 +530,13 @@ def lock_is_held(path: str) -> StartRefused:
 
 
 def _told_apart(error: OSError, path: str) -> OSError:
-    """``DiskFull`` for no space, the error itself for anything else."""
+    """Return ``DiskFull`` if ``error`` reports a lack of space, else ``error`` itself."""
     if error.errno in _NO_SPACE:
         return DiskFull(error.errno, f"no space: {error.strerror}", path)
     return error
 
 
-# --- birth time: statx(2) by ctypes, for Python 3.11's os.stat does not tell it on Linux ----------
+# Python 3.11's os.stat has no birth time on Linux, so statx(2) is called through ctypes.
 class _Timestamp(ctypes.Structure):
     _fields_ = (
         ("seconds", ctypes.c_int64),
@@ -524,7 +546,7 @@ class _Timestamp(ctypes.Structure):
 
 
 class _Statx(ctypes.Structure):
-    """The head of ``struct statx``; the kernel fills 256 bytes."""
+    """The start of ``struct statx``, padded to the 256 bytes that the kernel fills."""
 
     _fields_ = (
         ("mask", ctypes.c_uint32),
@@ -540,7 +562,7 @@ _STATX_BTIME: Final = 0x800
 
 
 def _birth_ns(fd: int) -> int:
-    """When the file behind ``fd`` was made; 0 where libc or the file system cannot say."""
+    """The creation time of the file, or 0 if libc or the file system does not provide it."""
     statx = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
     if statx is None:
         return 0

@@ -1,6 +1,8 @@
-"""What a node remembers of its ends with 74: after one it scrubs, after a second one soon it stays down (faults.md 40).
+"""Records a node's exits with ``EXIT_DISK``, and decides whether the node may start again.
 
-The note is a hint, written in place and never synced: the disk that failed may not take it.
+After one disk error, the node scrubs its blobs at the next start. After a second error soon
+afterwards, it refuses to start for a while. The record is only a hint. It is written in place and
+never synced, because the failing disk may not accept it.
 """
 
 from __future__ import annotations
@@ -18,14 +20,18 @@ from sos.config.model import Config
 from sos.host.disk import is_no_space, preallocate
 from sos.host.disk_sizes import disk_sizes, free_bytes
 
-SCRUB_NAME: Final = "scrub"  # among the blobs: without this file a pass begins
+SCRUB_NAME: Final = "scrub"  # The scrub's state file in blobs/. Removing it starts a new pass.
 _NOTE_NAME: Final = "disk-errors"
 _VERSION: Final = 1
 _OPENED: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
 
 
 def note_disk_error(config: Config, now_ms: int) -> None:
-    """The node has ended with 74. A full disk, a quota or a file of another user ends it so as well, and says nothing against the disk."""
+    """Record an exit with ``EXIT_DISK``.
+
+    A full disk, a quota or a file owned by another user causes the same exit code. These are not
+    disk faults, so they are not recorded.
+    """
     note = _path(config)
     with suppress(OSError):
         is_shut_out = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
@@ -39,7 +45,7 @@ def note_disk_error(config: Config, now_ms: int) -> None:
 
 
 def check_disk_errors(config: Config, now_ms: int) -> None:
-    """Raises: StartRefused while a second error is recent: each return of such a node may cost an election."""
+    """Raise StartRefused after two recent disk errors. Each restart could cost an election."""
     note = _path(config)
     times_ms = _read(note)
     if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
@@ -53,9 +59,10 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
 
 
 def has_room_again(config: Config) -> bool:
-    """Whether a node that ended for want of space would take log entries now. Of other trouble a start tells.
+    """Whether a node that stopped on a full disk has enough space for log entries again.
 
-    Not while its directory is unmounted or moved, as to make room: in the empty place it would begin a new store.
+    The result is False while the directory is unmounted or moved, because the node would create a
+    new store in its place. Other errors give True, so that the next start reports them.
     """
     data = Path(config.node.data)
     try:
@@ -66,13 +73,13 @@ def has_room_again(config: Config) -> bool:
 
 
 def shut_out_of(data: Path, mode: int) -> Path | None:
-    """Something that a start opens, and this user may not use in ``mode`` of ``os.access``. Raises: OSError."""
+    """A path needed at startup that fails ``os.access(path, mode)``, if any. Raises: OSError."""
     paths = (path for pattern in _OPENED for path in data.glob(pattern))
     return next((path for path in paths if not os.access(path, mode)), None)
 
 
 def _lacks_room(directory: Path, size_bytes: int) -> bool:
-    """A quota shows only to who asks for the blocks. Raises: OSError."""
+    """Test by allocating the space, because statvfs does not show quotas. Raises: OSError."""
     if free_bytes(directory) < size_bytes:
         return True
     try:
@@ -88,13 +95,17 @@ def _path(config: Config) -> Path:
 
 
 def _left_s(config: Config, at_ms: int, now_ms: int) -> float:
-    """How long an error still counts. Not one of the future: a clock that was set back must not keep a node down."""
+    """How much longer an error counts as recent.
+
+    An error dated in the future does not count: a clock that was set back must not keep a node
+    down.
+    """
     passed_s = (now_ms - at_ms) / 1000
     return max(config.test.disk_calm_s - passed_s, 0) if passed_s >= 0 else 0
 
 
 def _read(note: Path) -> list[int]:
-    """None of a note that is absent, torn or newer; nor of one that was copied, as to a new disk."""
+    """The recorded times. Empty if the record is missing, torn, newer, or copied to a new disk."""
     try:
         document = json.loads(note.read_text())
         inode = note.stat().st_ino

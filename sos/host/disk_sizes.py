@@ -1,4 +1,4 @@
-"""What a node keeps for itself of its disk, in step with the size of that: a small disk is not all reserve."""
+"""Scales the disk reserve and the journal's sizes down for a small disk."""
 
 from __future__ import annotations
 
@@ -15,14 +15,18 @@ from sos.base.limits import (
 from sos.config.model import Config, TestConfig
 
 _DEFAULTS: Final = TestConfig()
-_BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # pages of the catalog while a segment fills
+_BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.
 _SCARCE_INODES: Final = 4096
-_INODE_BYTES: Final = 1 * MIB  # so a reserve of 512 MiB is one of 512 files, too
+_INODE_BYTES: Final = 1 * MIB  # A reserve of 512 MiB thus also reserves 512 inodes.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskSizes:
-    """Bytes. Below ``reserve`` no new writes are taken, below ``floor`` no log entries."""
+    """Sizes in bytes.
+
+    With less free space than ``reserve``, a node refuses new writes. With less than ``floor``, it
+    also refuses log entries.
+    """
 
     reserve: int
     floor: int
@@ -32,23 +36,27 @@ class DiskSizes:
 
 
 def free_bytes(path: str | os.PathLike[str]) -> int:
-    """What may still be written on the disk of ``path``; less where inodes run out first. Raises: OSError."""
+    """The free space on the disk of ``path``, reduced if inodes are scarce. Raises: OSError."""
     space = os.statvfs(path)
     free = space.f_bavail * space.f_frsize
-    # Some file systems count none, and say 0 in all or -1 free.
+    # File systems without an inode limit report 0 in total or -1 free.
     if space.f_files and 0 <= space.f_favail < _SCARCE_INODES:
         return min(free, space.f_favail * _INODE_BYTES)
     return free
 
 
 def disk_sizes(config: Config) -> DiskSizes:
-    """The sizes for the disk of the data directory, which exists. What a test set stays as it is."""
+    """The sizes for the disk of the data directory, which must exist."""
     space = os.statvfs(config.node.data)
     return sizes_for(space.f_blocks * space.f_frsize, config.test)
 
 
 def sizes_for(total_bytes: int, test: TestConfig) -> DiskSizes:
-    """All defaults from 8 GiB on. Below, a delete must still find a segment's room in what the reserve leaves."""
+    """The sizes for a disk of ``total_bytes``. Values that a test has set are not scaled.
+
+    The defaults apply from 8 GiB. On a smaller disk, the reserve must still hold one journal
+    segment, so that deletes can be logged.
+    """
     reserve = test.disk_reserve_bytes
     if reserve == _DEFAULTS.disk_reserve_bytes:
         reserve = min(reserve, total_bytes // 8)
@@ -60,7 +68,7 @@ def sizes_for(total_bytes: int, test: TestConfig) -> DiskSizes:
         kept = min(kept, total_bytes // 8)
     return DiskSizes(
         reserve=reserve,
-        # below it not even a delete fits for certain: it may begin a journal segment
+        # Below this even a delete may not fit, because it may start a journal segment.
         floor=min(reserve // 4, segment + _BESIDE_SEGMENT_BYTES),
         segment=segment,
         journal_kept_min=kept,

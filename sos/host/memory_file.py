@@ -1,4 +1,4 @@
-"""Files that lie in memory alone: they reach no disk, need no room on one, and end with their last descriptor."""
+"""Anonymous in-memory files. They use no disk space and vanish with their last descriptor."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ _MFD_CLOEXEC: Final = 1
 
 
 def new_memory_file(name: str) -> int:
-    """The descriptor of an empty one (memfd_create(2)); ``name`` shows in /proc. Raises: OSError.
+    """Create an empty file with memfd_create(2). ``name`` appears in /proc. Raises: OSError.
 
-    From the C library: a Python that was built for an old Linux, as those of conda are, has no ``os.memfd_create``.
+    This calls libc, because Python builds for old Linux versions, such as conda's, lack
+    ``os.memfd_create``.
     """
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
     if descriptor < 0:

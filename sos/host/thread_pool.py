@@ -1,4 +1,4 @@
-"""A pool of threads in which a job that was refused is not done, and one that was taken is."""
+"""A thread pool that never runs a job whose submission failed."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from sos.base.errors import Shortage
 
 
 class Pool(ThreadPoolExecutor):
-    """When no further thread can be started, jobs wait for those that there are. Without any, ``submit`` raises Shortage.
+    """If no new thread can start, jobs wait for existing threads. With none, raises Shortage.
 
-    The standard one raises with the job in its queue: that runs later, on files which are closed or written by another.
+    The standard executor raises but leaves the job queued. The job then runs later, on descriptors
+    that may have been closed or reused.
     """
 
     def _adjust_thread_count(self) -> None:
-        """The last step of ``submit``, under its lock."""
+        """``submit`` calls this last, while it holds its lock."""
         try:
             super()._adjust_thread_count()
         except (RuntimeError, MemoryError) as error:

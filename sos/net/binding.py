@@ -37,7 +37,7 @@ def _is_local(address: SocketAddress) -> bool:
         with socket.socket(family, socket.SOCK_STREAM) as probe:
             probe.bind((host, 0, *scope))
     except OSError as error:
-        return error.errno not in _NOT_LOCAL  # the real bind reports any other error
+        return error.errno not in _NOT_LOCAL  # The real bind reports any other error.
     return True
 
 

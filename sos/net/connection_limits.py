@@ -1,4 +1,7 @@
-"""How many connections a port takes, and which give way: strangers must keep no node out (faults.md 44, 86)."""
+"""Connection limits of a port, and the choice of unauthenticated connections to evict.
+
+A flood of unauthenticated connections must not prevent cluster members from connecting.
+"""
 
 from __future__ import annotations
 
@@ -10,19 +13,20 @@ T = TypeVar("T")
 
 
 def descriptors_max() -> int:
-    """Ask anew each time: the limit of a running process can be changed."""
+    """The current descriptor limit. It is not cached, because it can change at run time."""
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def places(most: int, *, share: int) -> int:
-    """``most``, or one in ``share`` of this process's descriptors if that is less."""
+    """The connection limit: ``most``, or 1/``share`` of the descriptor limit if that is lower."""
     return max(min(most, descriptors_max() // share), 1)
 
 
 def giving_way(strangers: Collection[T], host_of: Callable[[T], str], *, most: int) -> list[T]:
-    """Which of ``strangers``, oldest first, go so that ``most`` are left: the oldest of the host that has the most.
+    """Choose connections to evict so that ``most`` remain. The input is ordered oldest first.
 
-    By age alone a flood would push out each node before it has proved the key.
+    Each eviction takes the oldest connection of the host that has the most. If age alone decided, a
+    flood would evict every member before it could authenticate.
     """
     if len(strangers) <= most:
         return []

@@ -1,6 +1,7 @@
-"""Accepts connections from a listening socket that it does not own, and never stops for want of descriptors.
+"""Accepts connections and hands connected sockets to the event loop.
 
-Not the loop's own server: uvloop closes that for ever on one EMFILE (as PySyncObj's does, pysyncobj.md section 4).
+SOS does not use the loop's own server, because uvloop closes that permanently after one EMFILE.
+``Listener`` pauses and retries instead.
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ _SHORT_OF: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
 
 
 class Listener:
-    """``adopt(socket)`` hands an accepted socket to the loop, or closes it. ``name``: of the port, for the log."""
+    """Accepts connections on a listening socket that the caller owns.
+
+    ``adopt(socket)`` must hand each accepted socket to the loop or close it. ``name`` is the prefix
+    of this port's log events.
+    """
 
     def __init__(
         self,
@@ -45,7 +50,7 @@ class Listener:
         loop.add_reader(self._socket, self._accept)
 
     async def stop(self) -> None:
-        """Accept no more; the socket stays open."""
+        """Stop accepting. The listening socket stays open."""
         loop, self._loop = self._loop, None
         if loop is None:
             return
@@ -68,7 +73,7 @@ class Listener:
                 if error.errno in _SHORT_OF:
                     self._wait_for_descriptors(error)
                     return
-                continue  # the client is gone already
+                continue  # The client has disconnected already.
             self._is_short = False
             sock.setblocking(False)
             task = self._loop.create_task(self._adopt(sock))
@@ -78,10 +83,10 @@ class Listener:
     def _adopted(self, task: asyncio.Task[None]) -> None:
         sock = self._tasks.pop(task)
         if task.cancelled():
-            sock.close()  # it may have been cancelled before its first step
+            sock.close()  # The task may have been cancelled before it started.
 
     def _wait_for_descriptors(self, error: OSError) -> None:
-        """Let others close some first; the clients wait in the backlog."""
+        """Pause until descriptors may be free again. New clients wait in the listen backlog."""
         assert self._loop is not None
         if not self._is_short:
             self._is_short = True

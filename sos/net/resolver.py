@@ -1,4 +1,4 @@
-"""Looks up the host names of other nodes, so that a slow name server holds up neither the loop nor a connection."""
+"""Resolves the host names of peers without letting slow DNS block the loop or a connection."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ import threading
 from typing import Final
 
 _ADDRESSES_MAX: Final = 8
-_FRESH_S: Final = 0.25  # a connection has a second in all
+# How long to wait for a new answer. Connecting may take one second in total.
+_FRESH_S: Final = 0.25
 
 Resolved = list[tuple[socket.AddressFamily, tuple[str, int]]]
 
 
 class Resolver:
-    """Addresses of one host. A name is looked up in a thread of its own, one at a time.
+    """Resolves one host, with at most one lookup in progress, on a dedicated thread.
 
-    Not the loop's pool: a resolver that hangs would take its few threads away from everything else.
+    The loop's thread pool is not used, because hanging lookups would occupy its few threads.
     """
 
     def __init__(self, host: str, port: int) -> None:
@@ -26,10 +27,14 @@ class Resolver:
         self._port = port
         self._running: asyncio.Future[Resolved] | None = None
         self._known: Resolved = []
-        self._failed: dict[tuple[str, int], int] = {}  # the latest has the highest number
+        # Addresses that failed. The most recent failure has the highest number.
+        self._failed: dict[tuple[str, int], int] = {}
 
     async def addresses(self, loop: asyncio.AbstractEventLoop) -> Resolved:
-        """At least one address; those of the last answer while a new one is slow to come (RFC 8767). Raises: OSError."""
+        """Return at least one address. Raises: OSError.
+
+        If the lookup is slow, the previous answer is served stale (RFC 8767).
+        """
         try:
             ip = ipaddress.ip_address(self._host)
         except ValueError:
@@ -50,11 +55,11 @@ class Resolver:
         return sorted(found, key=lambda one: self._failed.get(one[1], 0))
 
     def put_last(self, address: tuple[str, int]) -> None:
-        """Nobody answered there: one that drops packets would hold up every connection."""
+        """Try a failed address last: if it drops packets, it would delay every connection."""
         self._failed[address] = max(self._failed.values(), default=0) + 1
 
     def _remember(self, answer: asyncio.Future[Resolved]) -> None:
-        """Also if nobody waits for it any more; then a failure is no event of its own."""
+        """Cache the answer even if no caller waits. Reading the error stops asyncio logging it."""
         if answer.exception() is None:
             self._known = answer.result()
 
@@ -72,7 +77,7 @@ class Resolver:
         try:
             loop.call_soon_threadsafe(_settle, answer, found, failure)
         except RuntimeError:
-            return  # the loop was closed meanwhile
+            return  # The loop has been closed.
 
 
 def _settle(answer: asyncio.Future[Resolved], found: Resolved, failure: OSError | None) -> None:
@@ -85,7 +90,7 @@ def _settle(answer: asyncio.Future[Resolved], found: Resolved, failure: OSError 
 
 
 def reason_of(error: OSError) -> str:
-    """Why, in the system's words: asyncio puts the address there, which is told already."""
+    """The system's error text, without the address that asyncio adds and callers print anyway."""
     if error.errno is not None and error.errno > 0:
         return os.strerror(error.errno)
-    return str(error.strerror or error)  # of a name that was looked up
+    return str(error.strerror or error)  # Name resolution errors have a negative errno.

@@ -7,9 +7,12 @@ import socket
 
 
 async def adopt(connected: socket.socket, protocol: asyncio.BaseProtocol) -> None:
-    """Let ``protocol`` speak on ``connected``, whichever side began the connection. Raises: OSError.
+    """Hand a connected socket, inbound or outbound, to the loop, which then owns it.
 
-    Not ``create_connection(sock=...)``: there uvloop takes the socket object only after ``connection_made``. If the first
-    write fails, it closes the descriptor, and the object later closes that number again, when it is another file's.
+    ``create_connection(sock=...)`` is unsafe here, because uvloop takes ownership of the socket
+    object only after ``connection_made``. If the first write fails, uvloop closes the descriptor.
+    The object later closes the same number again, when it may belong to another file.
+
+    Raises: OSError.
     """
     await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, connected)

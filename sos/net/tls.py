@@ -1,4 +1,4 @@
-"""The certificate of the S3 port: checked before anything is started, used by every gateway, read again when it changes."""
+"""The TLS certificate of the S3 port: validation, reloading, and expiry warnings."""
 
 from __future__ import annotations
 
@@ -18,21 +18,22 @@ from sos.base.telemetry import log
 from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
 
-_LOOK_S: Final = 2.0  # how often the files are looked at: two calls of stat
+_LOOK_S: Final = 2.0  # The interval between checks of the files, which cost two stat calls.
 _RENEW_WITHIN: Final = timedelta(days=14)
 
-_Stamps = tuple[tuple[int, ...] | None, ...]  # of certificate and key; None: not there
+# The file stamps of the certificate and the key. A missing file has None.
+_Stamps = tuple[tuple[int, ...] | None, ...]
 
 
 def tls_context(certificate_path: str, key_path: str) -> ssl.SSLContext:
-    """TLS 1.2 and later with the given files. Raises: StartRefused."""
+    """A server context for TLS 1.2 and later with the given files. Raises: StartRefused."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
     try:
         with _pem_path(certificate_path) as certificate, _pem_path(key_path) as key:
             context.load_cert_chain(certificate, key, password=_no_password)
-    except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
+    except (OSError, ValueError) as error:  # This includes ssl.SSLError.
         raise StartRefused(
             f"cannot use the certificate --s3-tls-cert {certificate_path} with "
             f"--s3-tls-key {key_path}: {_reason(error)}"
@@ -55,24 +56,28 @@ def _pem_path(path: str) -> Iterator[str]:
 
 
 class Certificate:
-    """The files of a certificate, and the context that a listener keeps while they change.
+    """Reloads the certificate and key of a listener when their files change.
 
-    A handshake takes the newest pair that was whole; connections that are open are not touched. A pair that cannot be
-    used (half written, of different keys) is logged and tried again, and the one before stays.
+    Each handshake uses the newest valid pair, and open connections are unaffected. An invalid pair
+    (half written, or with a mismatched key) is logged and retried while the previous pair stays in
+    use.
     """
 
     def __init__(self, certificate_path: str, key_path: str) -> None:
         self._paths = (certificate_path, key_path)
-        self._stamp: _Stamps | None = None  # of the pair in use
-        self._refused: tuple[_Stamps, str] | None = None  # logged last
+        self._stamp: _Stamps | None = None  # Identifies the pair in use.
+        self._refused: tuple[_Stamps, str] | None = None  # The failure that was logged last.
         self._newest: ssl.SSLContext | None = None
         self._is_usable = asyncio.Event()
 
     async def context(self) -> ssl.SSLContext:
-        """For a listener, once ``watch`` found a pair. A gateway may start during a renewal: that is no reason to end its node."""
+        """The context for a listener. Waits until ``watch`` has loaded a valid pair.
+
+        A gateway may start in the middle of a renewal, and that must not stop the node.
+        """
         await self._is_usable.wait()
         assert self._newest is not None
-        # Called for every handshake, with or without a server name.
+        # OpenSSL calls this for every handshake, with or without a server name.
         self._newest.sni_callback = self._choose
         return self._newest
 
@@ -83,20 +88,20 @@ class Certificate:
         connection.context = self._newest
 
     async def watch(self) -> None:
-        """For ever; ends by cancellation."""
+        """Poll the files until cancelled."""
         while True:
             self._reload()
             await asyncio.sleep(_LOOK_S)
 
     def _reload(self) -> None:
-        """Use the files as they are now, if they changed and can be used."""
+        """Load the files if they have changed and are valid."""
         stamp = _stamps(self._paths)
         if stamp == self._stamp:
             return
         try:
             self._newest = tls_context(*self._paths)
         except StartRefused as error:
-            # Tried again all the same: descriptors may have been short.
+            # Retry even if the files stay unchanged: the cause may be a descriptor shortage.
             if self._refused != (stamp, str(error)):
                 event = "s3.tls.awaited" if self._newest is None else "s3.tls.kept"
                 log.error(event, reason=str(error))
@@ -109,18 +114,18 @@ class Certificate:
 
 
 class CertificateWarnings:
-    """What a person has to know of the files, before clients fail or the node is started again."""
+    """Warns about invalid or expiring certificate files before clients or a restart fail."""
 
     def __init__(self, certificate_path: str, key_path: str, clock: Clock) -> None:
         self._paths = (certificate_path, key_path)
         self._clock = clock
-        self._stamp: _Stamps | None = None  # of the pair that was usable last
+        self._stamp: _Stamps | None = None  # Identifies the last valid pair.
         self._trouble: str | None = None
         self._validity: tuple[datetime, datetime] | None = None
         self._look()
 
     def warnings(self) -> list[str]:
-        """One line, or none."""
+        """Return at most one warning."""
         if self._clock.monotonic() - self._looked_at >= _LOOK_S:
             self._look()
         if self._trouble is not None:
@@ -131,7 +136,7 @@ class CertificateWarnings:
             return []
         begin, end = self._validity
         left = end - datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
-        # Tools renew at a third or so of its life, be that hours or a year.
+        # Renewal tools act when about a third of the lifetime is left, be that hours or a year.
         if left > min(_RENEW_WITHIN, (end - begin) / 10):
             return []
         ends = "ends" if left > timedelta() else "ended"
@@ -155,7 +160,7 @@ def _stamps(paths: tuple[str, str]) -> _Stamps:
 
 
 def _stamp(path: str) -> tuple[int, ...] | None:
-    """Changes with the content, and with owner and mode."""
+    """A value that changes when the file's content, owner or mode changes."""
     try:
         found = os.stat(path)
     except OSError:
@@ -164,7 +169,7 @@ def _stamp(path: str) -> tuple[int, ...] | None:
 
 
 def _no_password() -> str:
-    """Otherwise OpenSSL asks at the terminal, once per process."""
+    """Reject an encrypted key. Otherwise OpenSSL would prompt for a password in each process."""
     raise ValueError("the key is encrypted: store it without a password")
 
 

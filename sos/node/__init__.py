@@ -1,6 +1,9 @@
-"""The core process of a node: Raft, the catalog's writer, the link's server, status and administration.
+"""The processes of a node, and the wiring of the other packages into them.
 
-Owns the composition of one node's consensus side and its start order (``start``). Promises: an answer to a
-gateway leaves only after the entry was applied here or on the leader; after a failure that stops the node
-(``FatalStop``) nothing is acknowledged any more. Moves no bytes of blobs: gateway 0 does, as jobs.
+A supervisor starts one core and one or more gateways. The core runs Raft, writes the catalog and
+serves the admin port. Gateways serve S3 and move all blob data, and gateway 0 also runs background
+jobs. Read ``supervisor`` first, then ``core`` and ``gateway``.
+
+The core responds to a gateway only after the entry was applied locally or on the leader. After a
+``FatalStop``, it acknowledges nothing more.
 """

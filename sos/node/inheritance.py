@@ -1,6 +1,6 @@
-"""What a supervisor hands to its children: configuration and listening sockets, by descriptor.
+"""Passes the configuration and listening sockets from the supervisor to a child process.
 
-Nothing secret is on a command line or in an environment. A child also ties its life to its parent here.
+Both travel as descriptors, so no secret appears on a command line or in an environment.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from sos.host.process.parent_death import die_with_parent
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inheritance:
-    """A child's start: its configuration, its number among the gateways, its listening sockets.
+    """Everything that a core or gateway receives from its supervisor.
 
-    ``sockets`` by role: "node" and "admin" for a core, "s3" and "blob" for a gateway. ``link_token``: the
-    core takes only gateways that show it, so that one of another supervisor over the same directory,
-    whose core is about to be refused, is not served. ``siblings``: see ``sos.host.shared_memory``; only for one of several gateways.
+    - ``gateway`` is the index of a gateway.
+    - ``sockets`` are keyed by role: "node" and "admin" for a core, "s3" and "blob" for a gateway.
+    - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
+      second supervisor that was started on the same directory.
+    - ``siblings`` is the descriptor for ``sos.host.shared_memory`` if there are several gateways.
     """
 
     config: Config
@@ -55,10 +57,10 @@ def prepare(
     link_token: str,
     siblings: int | None = None,
 ) -> tuple[int, list[int]]:
-    """A descriptor to name on the child's command line, and all descriptors to pass to it.
+    """Return the descriptor to put on the child's command line, and all descriptors to pass.
 
-    The first one is the caller's to close when the child runs. It is a file in memory, so no secret
-    reaches a disk.
+    The caller closes the first once the child runs. It is an in-memory file, so no secret reaches a
+    disk.
     """
     descriptors = {role: listener.fileno() for role, listener in sockets.items()}
     document = {
@@ -75,7 +77,7 @@ def prepare(
 
 
 def receive(arguments: list[str]) -> Inheritance:
-    """What ``prepare`` wrote; the process now dies with its parent, however that dies."""
+    """Read what ``prepare`` wrote, and arrange for this process to die with its parent."""
     if len(arguments) != 1 or not arguments[0].isdigit():
         sys.stderr.write("this module is started by `sos serve`\n")
         raise SystemExit(2)
@@ -95,6 +97,6 @@ def receive(arguments: list[str]) -> Inheritance:
 
 def _adopt(descriptor: int) -> socket.socket:
     listener = socket.socket(fileno=descriptor)
-    os.set_inheritable(descriptor, False)  # a probe that the core starts must not keep ports open
+    os.set_inheritable(descriptor, False)  # A subprocess of the core must not keep the ports open.
     listener.setblocking(False)
     return listener

@@ -1,7 +1,8 @@
-"""What a supervisor has of its machine for one node: the ports, the data directory, and new processes.
+"""Acquires the ports and data directory of a node, and starts its processes.
 
-Once ports and directory are proven it loads what core and gateways run, for they begin as its copies (``sos.host.process.fork``).
-Children must be started by the main thread, whose end (not the process's) is what their death signal watches.
+The core and gateway modules are imported only after the ports and directory have passed their
+checks. Children must be started from the main thread, because the parent-death signal fires when
+the starting thread exits.
 """
 
 from __future__ import annotations
@@ -30,39 +31,40 @@ from sos.node.inheritance import prepare
 
 _LAST_SELF_S: Final = 5.0
 _BIND_AGAIN_S: Final = 0.05
-_OWN_NAME_IP: Final = "127.0.1.1"  # Debian gives it to the name of the machine
+_OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 _PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
 _GATEWAY_PORTS: Final = ("s3", "blob")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
-_PROCESS_NAMES: Final = {_CORE_MODULE: "sos.core", _GATEWAY_MODULE: "sos.gateway"}  # as in `ps`
+# The names that `ps` shows.
+_PROCESS_NAMES: Final = {_CORE_MODULE: "sos.core", _GATEWAY_MODULE: "sos.gateway"}
 _SECRET_ENV: Final = ("SOS_ROOT_ACCESS_KEY", "SOS_ROOT_SECRET_KEY", "SOS_CLUSTER_KEY")
 
 
 class Launcher(Protocol):
-    """Where a node's processes come from; the simulation has its own (``tests/sim/nodes``)."""
+    """Starts a node's processes. The simulator has its own implementation."""
 
     def open(self) -> None:
-        """Prove every port and the directory, and hold them; again is no error. Raises: StartRefused."""
+        """Bind every port and check the data directory. Idempotent. Raises: StartRefused."""
 
     def start_core(self) -> Process:
         """Raises: OSError."""
 
     def start_gateway(self, number: int) -> Process:
-        """One for the core that was started last. Raises: OSError."""
+        """Start a gateway for the most recently started core. Raises: OSError."""
 
     def refuse_clients(self) -> None:
-        """Let go of the gateways' ports: once they have, too, a new client is refused instead of left waiting."""
+        """Close the gateways' listeners. Once they close theirs too, new clients are refused."""
 
     def close(self) -> None:
-        """Give the ports back."""
+        """Release all ports."""
 
     def remove_new_directory(self) -> None:
-        """A refused first start leaves nothing behind, if the core left the directory empty."""
+        """Remove the data directory if this start created it and it is still empty."""
 
 
 class SystemLauncher:
-    """A ``Launcher`` of real processes."""
+    """The ``Launcher`` of real processes."""
 
     def __init__(
         self,
@@ -71,14 +73,14 @@ class SystemLauncher:
         log_path: str | None = None,
         flags: Mapping[str, str] = _PORT_FLAGS,
     ) -> None:
-        """``flags``: by which flag a person moves a port, by role."""
+        """``flags`` maps each port's role to the flag that error messages suggest for it."""
         self._config = config
         self._log_path = log_path
         self._flags = flags
         self._sockets: dict[str, socket.socket] = {}
         self._link_token = ""
         self._siblings: int | None = None
-        self._is_new = False  # the data directory
+        self._is_new = False  # Whether ``open`` created the data directory.
 
     def open(self) -> None:
         if self._sockets:
@@ -90,7 +92,8 @@ class SystemLauncher:
         for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
             if address.host in (node.listen.host, node.address.host):
                 wait_for_own_name(address)
-        # A killed node's gateway ends with its last disk call, which may take a moment; a supervisor starts it again at once.
+        # After a kill, an old gateway holds its ports until its last disk call returns. A service
+        # manager may restart the node sooner than that.
         patience_s = _LAST_SELF_S if os.path.exists(config.node.data) else 0.0
         try:
             for role, address, purpose in (
@@ -131,7 +134,7 @@ class SystemLauncher:
 
     def remove_new_directory(self) -> None:
         if self._is_new:
-            with suppress(OSError):  # something is in it: it stays
+            with suppress(OSError):  # A directory with content is kept.
                 os.rmdir(self._config.node.data)
 
     def _start(
@@ -159,10 +162,10 @@ class SystemLauncher:
 def open_listener(
     address: Address, *, purpose: str, flag: str, patience_s: float = 0.0
 ) -> socket.socket:
-    """A listening socket that this process alone has. Raises: StartRefused that names ``flag``.
+    """Open an exclusive listening socket. Raises: StartRefused that names ``flag``.
 
-    ``patience_s``: so long a taken port is waited for.
-    Without SO_REUSEPORT: two programs that share a port get along silently, each seeing half the clients.
+    ``patience_s`` is how long to wait for a port that is in use. SO_REUSEPORT is not set, because
+    two programs could then share the port unnoticed, each receiving half of the clients.
     """
     try:
         resolved = resolve(address)
@@ -174,7 +177,7 @@ def open_listener(
     try:
         with ExitStack() as on_failure:
             listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
-            # Past connections in TIME_WAIT.
+            # Allow binding while old connections are in TIME_WAIT.
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             _bind(listener, local, patience_s)
             listener.listen(LISTEN_BACKLOG)
@@ -191,7 +194,7 @@ def open_listener(
 
 
 def _check_reachable(config: Config, listener: socket.socket) -> None:
-    """Raises: StartRefused where a node that has others would listen on its machine alone without being told to."""
+    """Raise StartRefused if a node with peers is bound to loopback only through /etc/hosts."""
     node = config.node
     is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
     if is_by_name and (node.join or len(node.seeds) > 1):
@@ -215,14 +218,14 @@ def _bind(listener: socket.socket, address: object, patience_s: float) -> None:
 
 
 def _open_private(path: str, flags: int) -> int:
-    """Logs name buckets and keys: they are as private as the data beside them."""
+    """Logs contain bucket names and keys, so they get the same mode as the data."""
     return os.open(path, flags, 0o600)
 
 
 def prepare_directory(path: str) -> bool:
-    """Make the data directory, 0700, or prove that it can be written; whether it is new.
+    """Create the data directory with mode 0700 and check that it is usable.
 
-    Raises: StartRefused.
+    Returns whether it is new. Raises: StartRefused.
     """
     is_new = not os.path.exists(path)
     try:
@@ -242,7 +245,7 @@ def prepare_directory(path: str) -> bool:
     if not os.access(path, os.W_OK | os.X_OK | os.R_OK):
         raise StartRefused(f"--data {path}: not writable by this user; change its owner or mode")
     for part in (os.path.join(path, name) for name in PARTS):
-        # The reserve is that of one disk, and a damaged part is put aside by its name.
+        # The reserve covers one file system, and quarantine moves a damaged part by renaming it.
         if os.path.islink(part) or _is_mount_point(part):
             raise StartRefused(
                 f"{part} is a link or a mount point: a data directory lies on one file system; put all of it there"
@@ -251,15 +254,15 @@ def prepare_directory(path: str) -> bool:
 
 
 def _is_mount_point(path: str) -> bool:
-    """Also of a bind mount from the same file system, which only the id of the mount tells."""
+    """Also detects a bind mount from the same file system, by its mount id."""
     try:
         return os.path.ismount(path) or _mount_id(path) != _mount_id(os.path.dirname(path))
-    except OSError:  # not there yet; or no /proc
+    except OSError:  # The path does not exist yet, or /proc is not mounted.
         return False
 
 
 def _mount_id(path: str) -> list[str]:
-    """As proc_pid_fdinfo(5) has it. Raises: OSError."""
+    """The mount id of ``path``, from proc_pid_fdinfo(5). Raises: OSError."""
     descriptor = os.open(path, os.O_PATH)
     try:
         with open(f"/proc/self/fdinfo/{descriptor}", encoding="ascii") as lines:
@@ -280,7 +283,7 @@ def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | No
 
 
 def _spawn(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
-    """As ``_fork``, where other threads run, as in a demo: a new interpreter."""
+    """Start a new interpreter. This replaces ``_fork`` if other threads run, as in the demo."""
     return subprocess.Popen(  # noqa: S603 - our own interpreter and module names
         child_command(module, str(memory)),
         stdin=subprocess.DEVNULL,
@@ -288,5 +291,5 @@ def _spawn(module: str, memory: int, descriptors: Sequence[int], output: int | N
         stderr=output,
         pass_fds=descriptors,
         env={k: v for k, v in os.environ.items() if k not in _SECRET_ENV},
-        process_group=0,  # a terminal's Ctrl-C reaches the supervisor alone
+        process_group=0,  # Ctrl-C in a terminal must reach only the supervisor.
     )

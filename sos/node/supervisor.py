@@ -1,6 +1,7 @@
-"""`serve` and `demo`: starts a node's core and gateways, restarts a dead gateway, stops all together.
+"""The supervisor process of `sos serve`, and its policy for restarting a node that has exited.
 
-Decides which process runs when, nothing else (design, section 3); ports and processes come from ``sos.node.launcher``.
+``sos.node.processes`` manages the core and gateways of one node, ``sos.node.supervisor_loop`` is
+the event loop, and ``sos.node.launcher`` opens ports and starts processes.
 """
 
 from __future__ import annotations
@@ -43,43 +44,48 @@ from sos.host.disk_errors import check_disk_errors, has_room_again, note_disk_er
 from sos.host.process.fork import Process
 from sos.node.launcher import Launcher, SystemLauncher, open_listener
 
-_CORE_STOP_S: Final = 2.0  # of the drain: hand the leadership over, close the catalog
-_KILL_S: Final = 0.5  # of the drain: what SIGKILL takes
-_GATEWAY_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)  # it serves within a second (faults.md 90)
-# Damage soon after a return as a wiped member is that of the disk; a shortage soon after a start, that of the machine.
+# The part of DRAIN_S_MAX in which the core transfers leadership and closes the catalog.
+_CORE_STOP_S: Final = 2.0
+_KILL_S: Final = 0.5  # The part of DRAIN_S_MAX that is left for SIGKILL.
+# A gateway that keeps failing is still restarted within a second.
+_GATEWAY_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)
+# A second failure within this time of a restart is persistent: repeated damage points to the disk,
+# and a repeated shortage to the machine.
 _REVIVAL_CALM_S: Final = 60.0
 _ROOM_LOOK_S: Final = 1.0
-_ROOM_AGAIN_S: Final = 10.0  # of one that had room a moment ago: each return may cost an election
-_GATEWAY_CALM_S: Final = 10.0  # a gateway that ran this long has not failed in a row
-# A gateway that ends so will end so again; one that was killed or hit a bug is started again.
+# The delay if the disk filled again right after a restart. Each restart may cost an election.
+_ROOM_AGAIN_S: Final = 10.0
+_GATEWAY_CALM_S: Final = 10.0  # After this uptime, a gateway's back-off is reset.
+# A gateway that exits with one of these codes would fail again, so the node stops. After a kill or
+# a bug, the gateway is restarted.
 _NODE_ENDING_CODES: Final = frozenset({EXIT_USAGE, EXIT_DISK, EXIT_DAMAGE, EXIT_REMOVED})
 
 
 class NodePhase(Enum):
-    """Where a node is in its life."""
+    """The lifecycle state of a node."""
 
     IDLE = "idle"
     RUNNING = "running"
-    DRAINING = "draining"  # gateways finish their requests
-    STOPPING = "stopping"  # the core ends
+    DRAINING = "draining"  # The gateways finish their requests.
+    STOPPING = "stopping"  # The core shuts down.
     DEAD = "dead"
 
 
 def raise_descriptor_limit() -> None:
-    """As many open files as this user may have: the usual 1,024 are few for a server. Children inherit it."""
+    """Raise the limit on open files to the hard limit, for this process and its children."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 class _Child(NamedTuple):
-    """One process, and when it started."""
+    """A child process and its monotonic start time."""
 
     process: Process
     started: float
 
 
 class Node:
-    """One node's processes. Driven by ``Supervision``; every method runs in the main thread."""
+    """The processes of one node. ``Supervision`` calls every method from the main thread."""
 
     def __init__(self, config: Config, launcher: Launcher, clock: Clock) -> None:
         self.config = config
@@ -90,12 +96,12 @@ class Node:
         self._core: _Child | None = None
         self._gateways: dict[int, _Child] = {}
         self._gateway_failures: dict[int, int] = {}
-        self._restarts: dict[int, float] = {}  # gateway -> when to start it again
+        self._restarts: dict[int, float] = {}  # The restart time of each dead gateway.
         self._deadline: float | None = None
-        self._is_killed = False  # by ``kill``
+        self._is_killed = False  # Set by ``kill``.
 
     def start(self) -> None:
-        """Spawn the core and the gateways; they wait for each other. Raises: StartRefused."""
+        """Start the core and the gateways, which wait for each other. Raises: StartRefused."""
         self.launcher.open()
         self._core = _Child(self.launcher.start_core(), self._clock.monotonic())
         self.phase = NodePhase.RUNNING
@@ -111,13 +117,13 @@ class Node:
         self._gateways[number] = _Child(process, self._clock.monotonic())
 
     def kill(self) -> None:
-        """End the node as a power cut would: SIGKILL to every process."""
+        """Send SIGKILL to every process of the node."""
         self._is_killed = True
         for child in [*self._gateways.values(), *([self._core] if self._core else [])]:
             child.process.kill()
 
     def stop(self) -> None:
-        """Begin the drain: gateways first, then the core; within ``DRAIN_S_MAX``."""
+        """Begin a graceful shutdown, gateways first. It completes within ``DRAIN_S_MAX``."""
         if self.phase is NodePhase.RUNNING:
             self.phase = NodePhase.DRAINING
             self._restarts.clear()
@@ -127,12 +133,12 @@ class Node:
             self.launcher.refuse_clients()
 
     def hurry(self) -> None:
-        """End the drain now: requests under way are cut off, the core still closes in order."""
+        """Abort the requests that are draining. The core still shuts down cleanly."""
         if self.phase is NodePhase.DRAINING:
             self._deadline = self._clock.monotonic()
 
     def check(self) -> None:
-        """Reap what ended and do what is due; called after SIGCHLD and when ``due_in_s`` has passed."""
+        """Reap children and act on deadlines. Called after SIGCHLD and after ``due_in_s``."""
         if self.phase in (NodePhase.IDLE, NodePhase.DEAD):
             return
         now = self._clock.monotonic()
@@ -157,7 +163,7 @@ class Node:
             self._deadline = None
 
     def _restart_gateway(self, number: int, now: float) -> None:
-        """The shortage that ended the last one may last: the core goes on meanwhile."""
+        """Restart a gateway. If a resource shortage prevents that, keep the core and retry."""
         try:
             self._start_gateway(number)
         except OSError as error:
@@ -169,7 +175,7 @@ class Node:
             del self._restarts[number]
 
     def due_in_s(self) -> float | None:
-        """Seconds until ``check`` has to run even without a signal."""
+        """Seconds until ``check`` must run even without a signal."""
         dues = [*self._restarts.values()]
         if self._deadline is not None:
             dues.append(self._deadline)
@@ -183,7 +189,8 @@ class Node:
             del self._gateways[number]
             self._note_crash(f"gateway {number}", code)
             if self.phase is not NodePhase.RUNNING:
-                if code == EXIT_DISK:  # a request that was drained met it: the next start must know
+                # A disk error during the drain must be recorded for the next start.
+                if code == EXIT_DISK:
                     self.exit_code = self.exit_code or code
                 continue
             if code in _NODE_ENDING_CODES:
@@ -209,17 +216,17 @@ class Node:
             )
 
     def _core_ended(self, code: int) -> None:
-        """The node ends with its core: gateways without one could only refuse."""
+        """Stop the node, because gateways cannot serve without their core."""
         self._note_crash("the core", code)
         for child in self._gateways.values():
             child.process.kill()
         for child in self._gateways.values():
-            if child.process.wait() == EXIT_DISK:  # no end of the core may hide that
+            if child.process.wait() == EXIT_DISK:  # The core's exit code must not mask this.
                 self.exit_code = EXIT_DISK
         is_ordered = self.phase is NodePhase.STOPPING
-        ending = code if code >= 0 else 128 - code  # as a shell tells a signal
+        ending = code if code >= 0 else 128 - code  # Shells report a signal as 128 + its number.
         if self.exit_code != EXIT_DISK and not (is_ordered and self.exit_code):
-            # SIGTERM: it had not come far enough to handle it; SIGKILL: it was too slow.
+            # The core dies of SIGTERM if it has no handler yet, and of SIGKILL if it was too slow.
             is_expected = code in (0, -signal.SIGTERM, -signal.SIGKILL)
             self.exit_code = 0 if is_ordered and is_expected else ending
         self._core = None
@@ -227,17 +234,17 @@ class Node:
         self._restarts.clear()
         self._deadline = None
         self.phase = NodePhase.DEAD
-        self.launcher.close()  # who connects to a dead node is refused instead of left waiting
+        self.launcher.close()  # Clients of a dead node get a refusal instead of waiting.
         if code == EXIT_USAGE:
             self.launcher.remove_new_directory()
 
 
 class Supervision:
-    """The main thread's loop over one or more nodes, until ``finish`` or a signal has stopped all."""
+    """The main thread's event loop. It supervises nodes until ``finish`` or a signal stops them."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:
         self.nodes = list(nodes)
-        self.on_dead: Callable[[Node], None] | None = None  # told when a node died unasked
+        self.on_dead: Callable[[Node], None] | None = None  # Called when a node exits unexpectedly.
         self._is_finishing = False
         self._code = 0
         self._posted: deque[Callable[[], None]] = deque()
@@ -247,17 +254,17 @@ class Supervision:
         self._wakee.setblocking(False)
 
     def post(self, action: Callable[[], None]) -> None:
-        """Run ``action`` in the main thread; may be called from any thread."""
+        """Run ``action`` in the main thread. Any thread may call this."""
         self._posted.append(action)
         self._wake()
 
     def later(self, after_s: float, action: Callable[[], None]) -> None:
-        """Run ``action`` then, unless all is being stopped. Main thread only."""
+        """Run ``action`` after a delay, unless shutdown begins first. Main thread only."""
         self._later.append((time.monotonic() + after_s, action))
         self._later.sort(key=lambda planned: planned[0])
 
     def finish(self, code: int = 0) -> None:
-        """Stop all nodes; ``run`` then returns ``code``. Main thread only (``post`` it)."""
+        """Stop all nodes and make ``run`` return ``code``. Other threads must ``post`` this."""
         if not self._is_finishing:
             self._is_finishing = True
             self._code = code
@@ -270,15 +277,17 @@ class Supervision:
             node.hurry()
 
     def listen(self) -> None:
-        """Hear signals from now on; ``run`` acts on them. Before the first child starts, or its end could be missed."""
+        """Install the signal handlers. Call this before starting a child, or its exit is missed."""
         signal.set_wakeup_fd(self._waker.fileno(), warn_on_full_buffer=False)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
             signal.signal(number, self._on_signal)
-        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
             signal.signal(signal.SIGHUP, self._on_signal)
 
     def run(self) -> int:
-        """Supervise until everything has ended, after ``listen``; the exit code to end with."""
+        """Supervise until all nodes have stopped, and return the exit code. Call ``listen``
+        first.
+        """
         poller = select.poll()
         poller.register(self._wakee, select.POLLIN)
         while True:
@@ -315,7 +324,7 @@ class Supervision:
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         if number == signal.SIGINT and self._is_finishing:
-            self._posted.append(self._hurry)  # a person who presses Ctrl-C again means it
+            self._posted.append(self._hurry)  # A second Ctrl-C skips the drain.
         elif number != signal.SIGCHLD:
             self._posted.append(self.finish)
 
@@ -323,7 +332,7 @@ class Supervision:
         try:
             self._waker.send(b"\0")
         except BlockingIOError:
-            return  # it is awake already
+            return  # A wake-up is pending already.
 
     def _drain_wakee(self) -> None:
         try:
@@ -334,20 +343,20 @@ class Supervision:
 
 
 class RoomWaits:
-    """Nodes whose write found no room: ``start`` is called for each when there is some, however often.
+    """Restarts nodes that stopped on a full disk once space is free, any number of times.
 
-    Meanwhile the admin port says so to whoever asks.
+    Meanwhile a fallback server on the admin port reports why the node is down.
     """
 
     def __init__(self, supervision: Supervision, start: Callable[[Node], None]) -> None:
         self._supervision = supervision
         self._start = start
         self._started: dict[Node, float] = {}
-        self._waits: dict[Node, ExitStack] = {}  # what each holds
+        self._waits: dict[Node, ExitStack] = {}  # The resources held for each waiting node.
 
     def begin(self, node: Node) -> None:
-        """It has ended with ``EXIT_FULL``."""
-        node.exit_code = 0  # should it be stopped meanwhile
+        """Start waiting for a node that exited with ``EXIT_FULL``."""
+        node.exit_code = 0  # A shutdown during the wait is not a failure.
         now = time.monotonic()
         is_again = now - self._started.get(node, -inf) < _REVIVAL_CALM_S
         not_before = now + _ROOM_AGAIN_S if is_again else now
@@ -370,13 +379,13 @@ class RoomWaits:
         self._supervision.later(_ROOM_LOOK_S, look)
 
     def end(self, node: Node) -> None:
-        """If it waits: it is not started from here, and its admin port is free again."""
+        """Cancel the wait of ``node``, if any, and release its admin port."""
         if node in self._waits:
             self._waits.pop(node).close()
 
 
 def _stand_in(config: Config) -> StandIn | None:
-    """None if the port cannot be had: the next start tells of that."""
+    """Open the fallback admin server. If the port is taken, the next start reports that."""
     words = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
     try:
         listener = open_listener(config.admin.listen, purpose="administration", flag="--admin")
@@ -386,19 +395,20 @@ def _stand_in(config: Config) -> StandIn | None:
 
 
 class _Reviver:
-    """Starts a node again where a new process helps.
+    """Restarts a node after the failures that a new process can fix.
 
-    One that left a note of damage comes back as a wiped member (protocols.md 1.2); one that ran short has all its
-    descriptors and memory again (faults.md 44); one whose write found no room goes on when there is some, however often.
+    - A node that left a damage marker is rebuilt as an empty member (docs/internals/recovery.md).
+    - A node that ran out of descriptors or memory gets them back by restarting.
+    - A node whose disk was full is restarted whenever space is free.
     """
 
     def __init__(self, supervision: Supervision) -> None:
         self._supervision = supervision
-        self._started: dict[int, float] = {}  # by exit code
+        self._started: dict[int, float] = {}  # The time of the last restart for each exit code.
         self._room_waits = RoomWaits(supervision, self._start)
 
     def on_dead(self, node: Node) -> None:
-        """Once; a node that ends in the same way again at once stays down, so that nothing spins."""
+        """Restart the node, unless it failed in the same way just before."""
         now, code = time.monotonic(), node.exit_code
         if code == EXIT_FULL:
             sys.stderr.write(
@@ -433,7 +443,7 @@ class _Reviver:
 
 
 def serve(config: Config) -> int:
-    """Run one node until it ends or is told to; the exit code. Raises: StartRefused."""
+    """Run one node until it stops, and return its exit code. Raises: StartRefused."""
     make_lossy()
     clock = SystemClock()
     check_disk_errors(config, clock.wall_ms())
@@ -447,7 +457,7 @@ def serve(config: Config) -> int:
     supervision.listen()
     node.start()
     code = supervision.run()
-    # A disk that was mounted there since the start has not failed.
+    # Do not blame a disk that was mounted over the directory after the start.
     if code == EXIT_DISK and not directory.is_replaced():
         note_disk_error(config, clock.wall_ms())
     return code

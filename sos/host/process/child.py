@@ -1,7 +1,9 @@
-"""`python -m sos.host.process.child PARENT MODULE ARGUMENT...`: a process of the supervisor, tied to it from its first moment.
+"""Ties the life of a child process to its parent.
 
-The imports of a core or a gateway take seconds on a busy machine. A child that set its death signal only
-after them would outlive a killed supervisor for so long, and keep its ports taken.
+`python -m sos.host.process.child PARENT MODULE ARGUMENT...` sets the parent-death signal and then
+runs MODULE. Importing a core or gateway takes seconds on a busy machine. A child that set the
+signal only afterwards would outlive a killed supervisor by that long and keep its ports. This
+module must therefore import nothing slow.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ def child_command(module: str, *arguments: str) -> list[str]:
 
 
 def main() -> None:
-    """Tie this process to its parent, then become ``python -m MODULE``."""
+    """Set the parent-death signal, then run MODULE as ``python -m`` would."""
     if len(sys.argv) < 3 or not sys.argv[1].isdigit():
         sys.stderr.write("this module is started by `sos serve`\n")
         raise SystemExit(2)

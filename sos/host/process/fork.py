@@ -1,8 +1,8 @@
-"""Processes of a node that begin as copies of its supervisor: the modules are loaded once, not once in each.
+"""Starts a node's processes by forking the supervisor.
 
-Loading them is most of what a start costs (docs/decisions/0050). A gateway that died is back within milliseconds.
-Nothing of the supervisor's ever runs or ends in a child: it leaves by ``os._exit`` alone, so no ``finally``, no
-finalizer and no exit handler of the parent can close a descriptor or remove a directory here.
+Importing modules dominates startup time. With fork they are imported once, and a dead gateway is
+replaced within milliseconds. A child exits only through ``os._exit``, so no ``finally`` block,
+finalizer or exit handler of the parent can close a descriptor or remove a directory from it.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from typing import Any, Final, Protocol
 from sos.host.process.parent_death import die_with_parent
 
 _PR_SET_NAME: Final = 15
-_EXIT_BUG: Final = 1  # as Python ends after an exception
+_EXIT_BUG: Final = 1  # Python's exit code for an uncaught exception.
 
 
 class Process(Protocol):
-    """What a supervisor needs of a child: ``subprocess.Popen`` has it, too."""
+    """The part of ``subprocess.Popen`` that the supervisor uses."""
 
     pid: int
     returncode: int | Any
@@ -49,11 +49,11 @@ class Forked:
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
-        """Its exit code, negative for a signal; None while it runs."""
+        """The exit code, negative for a signal, or None while the child runs."""
         return self._reap(os.WNOHANG)
 
     def wait(self) -> int:
-        """Its exit code, when it has ended."""
+        """Wait for the child to exit, and return its exit code."""
         code = self._reap(0)
         assert code is not None
         return code
@@ -72,12 +72,12 @@ class Forked:
         return self.returncode
 
     def _send(self, number: int) -> None:
-        if self.poll() is None:  # else the id may be somebody else's by now
+        if self.poll() is None:  # The id of a reaped child may have been reused.
             os.kill(self.pid, number)
 
 
 def can_fork() -> bool:
-    """Whether this process is one thread: locks that others hold would stay locked in a copy for ever."""
+    """Whether this process has one thread. Locks held by others would never unlock in a fork."""
     return threading.active_count() == 1
 
 
@@ -90,19 +90,20 @@ def fork_main(
     output: int | None,
     without: Iterable[str],
 ) -> Forked:
-    """Run ``module``'s ``main`` with one argument in a copy of this process, which has one thread.
+    """Fork this single-threaded process and run ``module.main`` with one command-line argument.
 
-    It keeps ``descriptors`` and standard output and error (``output``: both go there), loses the variables
-    ``without``, is called ``name`` in the process table, and dies with its parent.
+    The child keeps ``descriptors`` and its standard output and error, which are redirected to
+    ``output`` if that is given. It loses the environment variables in ``without``, appears as
+    ``name`` in the process table, and dies with its parent.
     """
     assert can_fork(), "other threads may hold locks"
     main = importlib.import_module(module).main
-    gc.collect()  # nothing may be left for the child to finalize
-    gc.freeze()  # and its collections do not write to the pages that are shared
+    gc.collect()  # Leave no garbage for the child to finalize.
+    gc.freeze()  # Keep the child's collections from writing to shared pages.
     sys.stdout.flush()
     sys.stderr.flush()
     parent = os.getpid()
-    # A signal that comes now waits until the child handles it in its own way.
+    # Block signals until the child has reset its handlers.
     former = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         pid = os.fork()
@@ -127,12 +128,12 @@ def fork_main(
 def _become(
     name: str, argument: str, kept: set[int], output: int | None, without: Iterable[str]
 ) -> None:
-    """What ``exec`` does for a new program."""
+    """Reset the process state, as ``exec`` would."""
     atexit._clear()  # noqa: SLF001 - those of the parent
-    os.setpgid(0, 0)  # a terminal's Ctrl-C reaches the supervisor alone
+    os.setpgid(0, 0)  # Ctrl-C in a terminal must reach only the supervisor.
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGCHLD, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # nohup
+        if signal.getsignal(number) is not signal.SIG_IGN:  # Respect nohup.
             signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     nothing = os.open(os.devnull, os.O_RDONLY)
@@ -142,7 +143,7 @@ def _become(
         os.dup2(output, 2)
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2 and descriptor not in kept:
-            with suppress(OSError):  # that of the list itself
+            with suppress(OSError):  # The listing's own descriptor is closed already.
                 os.close(descriptor)
     _forget_variables(without)
     sys.argv = [name, argument]
@@ -150,7 +151,7 @@ def _become(
 
 
 def _forget_variables(names: Iterable[str]) -> None:
-    """Also where the process table shows them: a copy has the memory that its parent was started with."""
+    """Unset variables and zero their values, which /proc/PID/environ would still show."""
     libc = ctypes.CDLL(None)
     libc.getenv.restype = ctypes.c_void_p
     for name in names:
@@ -161,7 +162,7 @@ def _forget_variables(names: Iterable[str]) -> None:
 
 
 def _run(main: Any) -> int:  # noqa: ANN401 - () -> int | None
-    """The exit code, told as the interpreter would."""
+    """Run ``main`` and return the exit code that the interpreter would use."""
     try:
         code = main()
     except SystemExit as end:

@@ -8,14 +8,15 @@ import signal
 from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1
-_EXIT_ORPHAN: Final = 71  # nobody is left to read it
+_EXIT_ORPHAN: Final = 71  # The parent is gone, so no process reads this code.
 
 
 def die_with_parent(parent: int) -> None:
-    """End this process when ``parent``, which started it, ends.
+    """Have the kernel kill this process when ``parent``, which started it, exits.
 
-    The death signal fires when the *thread* that started this process ends: supervisors start children
-    from their main thread only. A parent that died before is noticed by its process id.
+    The signal fires when the *thread* that started this process exits, so supervisors start
+    children only from their main thread. If the parent has died already, this process exits at
+    once.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:

@@ -1,4 +1,4 @@
-"""Failpoints: inert in production, exact in tests."""
+"""Failpoints do nothing in production, and trigger exactly as specified in tests."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _disarmed() -> Iterator[None]:
 
 
 def test_inert_without_the_test_flag() -> None:
-    """Guards faults.md 3.7: the variable alone does nothing."""
+    """SOS_FAILPOINTS alone has no effect."""
     failpoints.arm(f"{POINT}=eio", test_mode=False)
 
     failpoints.hit(POINT)
@@ -35,7 +35,7 @@ def test_inert_without_the_test_flag() -> None:
 
 
 def test_every_point_stands_in_the_code() -> None:
-    """Guards faults.md 3.7: a name that nothing hits is a test that never fires."""
+    """A test that armed a name which the code never hits would inject no fault."""
     source = Path(failpoints.__file__).parents[1]
     code = "".join(path.read_text() for path in source.rglob("*.py"))
 
@@ -43,7 +43,7 @@ def test_every_point_stands_in_the_code() -> None:
 
 
 def test_every_point_is_reached_by_a_test() -> None:
-    """A failpoint that no test reaches fails here; a test that no longer reaches its points fails itself."""
+    """Each failpoint has a test. That test fails by itself if it stops reaching the failpoint."""
     named = sorted(name for names in points.REACHED_BY.values() for name in names)
 
     assert named == sorted(failpoints.NAMES)
@@ -51,7 +51,7 @@ def test_every_point_is_reached_by_a_test() -> None:
 
 
 def test_what_acted_is_told(tmp_path: Path) -> None:
-    """Guards the record of the crash tests: armed and passed is not enough."""
+    """Crash tests need proof that a failpoint acted, not only that it was armed and passed."""
     record = tmp_path / "acted"
     with points.recorded(record):
         specification = points.armed(f"{POINT}=eio:2;vote.before_save=eio")
@@ -68,7 +68,7 @@ def test_what_acted_is_told(tmp_path: Path) -> None:
 
 
 def test_hits_count_only_while_the_gate_is_there(tmp_path: Path) -> None:
-    """Guards faults.md 3.7: a running node is armed by making a file, and disarmed by removing it."""
+    """Creating the gate file arms a running node, and removing it disarms the node."""
     gate = tmp_path / "gate"
     failpoints.arm(f"{POINT}=eio:2@{gate}", test_mode=True)
     failpoints.hit(POINT)
@@ -84,7 +84,7 @@ def test_hits_count_only_while_the_gate_is_there(tmp_path: Path) -> None:
 
 
 def test_inert_without_the_variable() -> None:
-    """Guards faults.md 3.7: the test flag alone does nothing, not even a look at the name."""
+    """Test mode alone has no effect, and does not even validate the name of a hit."""
     failpoints.arm(None, test_mode=True)
 
     failpoints.hit("no such point")
@@ -105,13 +105,13 @@ def test_inert_without_the_variable() -> None:
 )
 @pytest.mark.parametrize("test_mode", [True, False])
 def test_unknown_names_and_actions_are_a_start_error(specification: str, test_mode: bool) -> None:
-    """Guards: a misspelt failpoint never makes a crash test pass for nothing."""
+    """A misspelt failpoint must not let a crash test pass without a crash."""
     with pytest.raises(StartRefused, match="SOS_FAILPOINTS"):
         failpoints.arm(specification, test_mode=test_mode)
 
 
 def test_count_is_the_hit_that_acts() -> None:
-    """Guards: ``:COUNT`` acts once, on that hit; other points pass and are counted as reached."""
+    """``:COUNT`` acts once, on that hit. Other failpoints pass and are recorded as reached."""
     failpoints.arm(f"{POINT}=eio:2; vote.before_save=enospc", test_mode=True)
 
     failpoints.hit(POINT)
@@ -126,7 +126,7 @@ def test_count_is_the_hit_that_acts() -> None:
 
 
 def test_kill_ends_the_process_at_once() -> None:
-    """Guards: a crash test dies by SIGKILL, without any cleaning up."""
+    """The process dies by SIGKILL, without any cleanup."""
     program = (
         "from sos.base import failpoints\n"
         f"failpoints.arm('{POINT}=kill', test_mode=True)\n"
@@ -140,7 +140,7 @@ def test_kill_ends_the_process_at_once() -> None:
 
 
 def test_pause_waits_until_its_file_is_removed(tmp_path: Path) -> None:
-    """Guards: a test can hold a node between two effects."""
+    """A test can hold a node between two side effects."""
     told = tmp_path / "told"
     failpoints.arm(f"{POINT}=pause:{told}", test_mode=True)
     thread = threading.Thread(target=failpoints.hit, args=(POINT,))
@@ -155,7 +155,7 @@ def test_pause_waits_until_its_file_is_removed(tmp_path: Path) -> None:
 
 
 def test_no_second_thread_gets_past_a_kill(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It may come while the first one is still writing down that it was there."""
+    """A second thread may arrive while the first is still recording its hit."""
     sent: list[int] = []
     monkeypatch.setattr("os.kill", lambda _, number: sent.append(number))
     failpoints.arm(f"{POINT}=kill:2", test_mode=True)

@@ -13,7 +13,7 @@ from sos.base.telemetry import Log, Metrics, Seldom, render, request_context
 
 
 def test_log_lines_are_json_with_common_fields() -> None:
-    """House style 9: stable event, fields, node and request id on each line."""
+    """Each line has a stable event name, its fields, the node and the request id."""
     stream = io.StringIO()
     log = Log(stream=stream)
     log.configure(level="info", node="n1@0", process="core")
@@ -33,7 +33,7 @@ def test_log_lines_are_json_with_common_fields() -> None:
 
 
 def test_lines_that_come_by_the_thousand_leave_together_and_in_order() -> None:
-    """House style 9: one line per request, at a price per moment; nothing overtakes them."""
+    """Request lines are written in batches, and later lines never overtake them."""
     stream = io.StringIO()
     log = Log(stream=stream)
 
@@ -46,7 +46,7 @@ def test_lines_that_come_by_the_thousand_leave_together_and_in_order() -> None:
         log.flush()
 
     asyncio.run(run())
-    log.info_soon("request.done", number=5)  # no loop, no later
+    log.info_soon("request.done", number=5)  # Without an event loop, the line is written at once.
 
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
     assert [line["number"] for line in lines] == [1, 2, 3, 4, 5]
@@ -54,7 +54,7 @@ def test_lines_that_come_by_the_thousand_leave_together_and_in_order() -> None:
 
 
 def test_what_strangers_cause_is_logged_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
-    """Design 11: a loop of bad connections must not fill the disk with lines, nor the memory with their kinds."""
+    """A flood of bad connections must fill neither the disk with lines nor memory with kinds."""
     clock = ManualClock()
     seldom = Seldom(clock)
 
@@ -69,7 +69,7 @@ def test_what_strangers_cause_is_logged_once_a_minute(capsys: pytest.CaptureFixt
 
 
 def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture[str]) -> None:
-    """A kind may hold a stranger's words."""
+    """A kind may contain text that a remote client chose."""
     clock = ManualClock()
     seldom = Seldom(clock)
 
@@ -84,7 +84,7 @@ def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture
 
 
 def test_a_log_that_nobody_reads_stops_nothing() -> None:
-    """A closed stderr must not end a node."""
+    """A closed stderr must not stop a node."""
     stream = io.StringIO()
     stream.close()
     Log(stream=stream).error("disk.failed")
@@ -103,7 +103,7 @@ def test_an_exception_is_logged_with_its_traceback_on_one_line() -> None:
 
 
 def test_metrics_of_all_processes_are_rendered_once() -> None:
-    """Design 4: /metrics shows the whole node in Prometheus' format."""
+    """/metrics covers all processes of the node, in the Prometheus text format."""
     metrics = Metrics()
     requests = metrics.counter("sos_requests", "Requests", "operation")
     requests.add(2, "PutObject")
@@ -111,7 +111,7 @@ def test_metrics_of_all_processes_are_rendered_once() -> None:
     seconds = metrics.histogram("sos_seconds", "Time", bounds=(0.1, 1.0))
     for value in (0.05, 0.5, 5.0):
         seconds.observe(value)
-    samples = json.loads(json.dumps(metrics.samples()))  # they travel as plain values
+    samples = json.loads(json.dumps(metrics.samples()))  # Samples cross the link as plain values.
 
     text = render({"core": samples, "gateway-0": samples}).decode()
 

@@ -1,4 +1,4 @@
-"""The command line as a contract: one line per error, exit code not 0, nothing written."""
+"""A failing command prints one line, exits with a nonzero code and writes nothing."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _assert_one_line(done: subprocess.CompletedProcess[str], *expected: str) -> 
         assert text in lines[0]
 
 
-# Ctrl-C at the moment when the real module of a name is about to be imported.
+# Raises SIGINT just before the module named in argv[1] is imported.
 _INTERRUPTED_IMPORT = """
 import signal, sys
 wanted, sys.argv[1:] = sys.argv[1], ["--version"]
@@ -66,7 +66,7 @@ main()
 
 @pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.loader"])
 def test_ctrl_c_while_modules_load_is_no_traceback(module: str) -> None:
-    """A person who stops a command at once sees nothing of its inside; exit code 130 as later on."""
+    """An early Ctrl-C prints nothing and exits with 130, as a later one does."""
     done = subprocess.run(
         [sys.executable, "-c", _INTERRUPTED_IMPORT, module],
         capture_output=True,
@@ -106,12 +106,12 @@ def test_ctrl_c_while_modules_load_is_no_traceback(module: str) -> None:
     ],
 )
 def test_errors_are_one_line(arguments: list[str], expected: str) -> None:
-    """Unknown or missing flags, and what comes later: one line, exit code not 0."""
+    """Usage errors and run-time errors both give one line and a nonzero exit code."""
     _assert_one_line(_sos(arguments), expected)
 
 
 def test_a_bad_node_configuration_writes_nothing(tmp_path: Path) -> None:
-    """A seed list that does not name the node: nothing written."""
+    """The seed list does not name the node."""
     data = tmp_path / "data"
     seeds = "n2=127.0.0.1:10000,n3=127.0.0.1:10010"
     done = _sos(
@@ -123,7 +123,7 @@ def test_a_bad_node_configuration_writes_nothing(tmp_path: Path) -> None:
 
 
 def test_a_port_in_use_is_named(tmp_path: Path) -> None:
-    """A port in use, also by a listener with SO_REUSEPORT; nothing written."""
+    """The conflict is detected even if the other listener uses SO_REUSEPORT."""
     with socket.socket() as taken:
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         taken.bind(("127.0.0.1", 0))
@@ -136,7 +136,7 @@ def test_a_port_in_use_is_named(tmp_path: Path) -> None:
 
 
 def test_an_unusable_directory_is_named(tmp_path: Path) -> None:
-    """An unwritable directory (here: a file in its place; root may write everywhere)."""
+    """A file blocks the path, because root could write to any directory."""
     blocker = tmp_path / "file"
     blocker.write_text("")
     s3, admin, listen = (f"127.0.0.1:{port}" for port in free_ports(3, in_a_row=2))
@@ -146,7 +146,7 @@ def test_an_unusable_directory_is_named(tmp_path: Path) -> None:
 
 
 def test_config_check_shows_no_secret() -> None:
-    """Design 4: the effective configuration, without secrets."""
+    """The effective configuration is printed without secrets."""
     done = _sos(
         ["config", "check", "--data", "/tmp/x", "--name", "n1"],
         SOS_ROOT_ACCESS_KEY="admin",
@@ -158,7 +158,7 @@ def test_config_check_shows_no_secret() -> None:
 
 
 def test_presigned_urls_are_signed_as_amazon_does() -> None:
-    """The curl lines of `demo`: same signature as botocore's."""
+    """The URLs in the demo's curl examples have the same signature as botocore's."""
     from botocore.auth import S3SigV4QueryAuth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
@@ -166,7 +166,7 @@ def test_presigned_urls_are_signed_as_amazon_does() -> None:
     def parts(url: str) -> dict[str, str]:
         return dict(pair.split("=", 1) for pair in url.partition("?")[2].split("&"))
 
-    for _ in range(3):  # both must fall into one second
+    for _ in range(3):  # Both signatures must be made in the same second.
         address = Address(host="127.0.0.1", port=9000)
         url = presign(
             "GET",
@@ -189,7 +189,7 @@ def test_presigned_urls_are_signed_as_amazon_does() -> None:
 
 @pytest.mark.parametrize("arguments", [[], ["key"], ["config"]])
 def test_a_command_without_its_subcommand_shows_its_help(arguments: list[str]) -> None:
-    """The help as `--help` prints it, line by line; exit code not 0, for nothing was done."""
+    """The output equals that of `--help`, but the exit code is nonzero."""
     done = _sos(arguments)
     asked = _sos([*arguments, "--help"])
     assert done.returncode == 2
@@ -200,7 +200,7 @@ def test_a_command_without_its_subcommand_shows_its_help(arguments: list[str]) -
 
 
 def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> None:
-    """Each message names the command or the start that heals; nothing is done to what is no directory of a node."""
+    """Each message names the next step, and a directory that is not a node's stays untouched."""
     _assert_one_line(_sos(["rejoin", str(tmp_path), "--yes"]), "no data directory of a node")
     _assert_one_line(_sos(["recover", str(tmp_path), "--only", "n1"]), "no data directory of a")
     _assert_one_line(_sos(["rejoin", str(tmp_path)]), "no data directory of a node")
@@ -220,7 +220,7 @@ def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> Non
 
 
 def test_nothing_is_to_be_deleted_before_a_node_that_heals_is_back() -> None:
-    """Between the two entries that admit it again it is no member, and its copies count for nothing."""
+    """A rebuilding node is briefly not a member, and its replicas are not counted then."""
     row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
     (problem,) = _problems([row], "r")
     assert "went down while it healed" in problem.partition("delete them")[0]
@@ -229,7 +229,7 @@ def test_nothing_is_to_be_deleted_before_a_node_that_heals_is_back() -> None:
 def test_status_of_an_unformed_node_says_once_that_it_waits(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """`sos status` before formation: the node's own words, one line per obstacle, not wrapped."""
+    """Before formation, `sos status` prints one unwrapped line for each obstacle."""
     line = "waiting for n2 at 127.0.0.1:10010: " + "no answer yet " * 20
     show(waiting_status(node="n1@0", waiting=(line.strip(),), is_damaged=False))
     assert capsys.readouterr().out.splitlines() == [
@@ -241,7 +241,7 @@ def test_status_of_an_unformed_node_says_once_that_it_waits(
 def test_status_of_a_damaged_node_does_not_speak_of_formation(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Its cluster is formed; it is this node that takes no part."""
+    """The cluster is formed, and only this node is out of service."""
     show(waiting_status(node="n1@0", waiting=("its data directory is damaged",), is_damaged=True))
     assert capsys.readouterr().out.splitlines() == [
         "n1@0: this node takes no part",
@@ -250,7 +250,7 @@ def test_status_of_a_damaged_node_does_not_speak_of_formation(
 
 
 def test_status_tells_of_a_resync_that_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    """progress, rate and ETA of a member that gets blobs stand in `sos status`."""
+    """`sos status` shows the progress, rate and remaining time of a resync."""
     now = {"blobs_done": 3, "blobs_total": 8, "bytes_done": 3 << 20, "bytes_total": 8 << 20}
     row = {
         "name": "n3",
@@ -271,7 +271,7 @@ def test_status_tells_of_a_resync_that_runs(capsys: pytest.CaptureFixture[str]) 
 
 
 def test_a_small_terminal_shows_first_what_is_worst() -> None:
-    """`sos status --watch` on 80 columns and 24 lines: no address is folded, and what helps stands above the table."""
+    """On 80 columns, `sos status --watch` wraps no address and puts advice above the table."""
     row = {
         "reachable": False,
         "voter": True,
@@ -310,7 +310,7 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
 
 
 def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> None:
-    """Without a leader, and of a member that nobody reaches, a person reads what is not known."""
+    """An unknown leader or an unreachable member must not be shown as Python's None."""
     row = {
         "name": "n2",
         "address": "a:1",
@@ -330,16 +330,16 @@ def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> N
     assert "None" not in output
 
 
-# --- progress ---------------------------------------------------------------------------------------
+# --- progress -------------------------------------------------------------------------------------
 class _Admin:
-    """An admin listener that answers /status with the next of ``answers``; the last one stays.
+    """A fake admin server that responds with each of ``answers`` in turn, then repeats the last.
 
-    A POST takes the next one, too, and is proved with "secret".
+    A POST also consumes an answer, and is authenticated with the secret "secret".
     """
 
     def __init__(self, name: str, answers: list[dict[str, Any]], why: str | None = None) -> None:
         self.name = name
-        self.busy_s = 0.0  # before each answer
+        self.busy_s = 0.0  # The delay before each response.
         self._why = why
         outer = self
         self.answers = answers
@@ -358,7 +358,7 @@ class _Admin:
 
             def _send(self, data: bytes) -> None:
                 threading.Event().wait(outer.busy_s)
-                with suppress(ConnectionError):  # who asked has not waited
+                with suppress(ConnectionError):  # The client has timed out.
                     self.send_response(200)
                     self.send_header("Content-Length", str(len(data)))
                     self.end_headers()
@@ -386,7 +386,7 @@ class _Admin:
 
 
 def _followed(answers: list[dict[str, Any]], *, busy_s: float = 0.0) -> list[dict[str, Any]]:
-    """The last rows of the scrub "r" at a node that gives these answers."""
+    """The final rows of scrub "r", followed at a node that gives these responses."""
     admin = _Admin("n1", answers)
     admin.busy_s = busy_s
     try:
@@ -398,7 +398,7 @@ def _followed(answers: list[dict[str, Any]], *, busy_s: float = 0.0) -> list[dic
 def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It knows no cluster at first, and then nothing of the others, which go on."""
+    """The restarted node first reports no cluster, and then no progress of its peers."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
     assert _followed(
@@ -410,7 +410,7 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
 def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
     passed_on: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An asked node of an older release begins another scrub instead: all read again, and it ended with 1."""
+    """A node of an older release starts a new scrub when reminded, and that one must count."""
     monkeypatch.setattr("sos.cli.scrub._BEGIN_S", -1.0)
     monkeypatch.setattr("sos.cli.scrub._SILENT_S_MAX", 0.0)
     anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
@@ -422,7 +422,7 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
 
 
 def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The scrub itself may keep it busy. It was called away, and the command ended with 1."""
+    """The scrub itself may slow the node down, which must not count as an outage."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     monkeypatch.setattr("sos.cli.scrub._QUIET_S", 0.01)
     monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 2.0)
@@ -431,7 +431,7 @@ def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.M
 
 
 def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As when that node is removed meanwhile."""
+    """This happens if the node is removed during the scrub."""
     monkeypatch.setattr("sos.cli.scrub._AWAY_S_MAX", 0.0)
     admin = _Admin("n1", [])
     admin.close()
@@ -443,7 +443,7 @@ def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.Mo
 def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """That one stands in no list until it is admitted again: the command ended with 0, and without a word of it."""
+    """That member is in no list until it is readmitted, but the command must still report it."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = done | {"name": "n2", "is_done": False}
@@ -456,7 +456,7 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
 def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It heard the request while it held nothing, and the command ended with 0."""
+    """The new incarnation scrubs an empty directory, which proves nothing about the old one."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
     rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
@@ -466,7 +466,7 @@ def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
 
 
 def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An asked node that lost its disk begins with the list of the first members."""
+    """A node that lost its disk first reports the founding member list."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
     first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
@@ -476,7 +476,7 @@ def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.Mo
 def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It ended with 1 for that. Another incarnation of the name excuses nobody."""
+    """A removed member is excused, but not by the removal of another incarnation of its name."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
     begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
@@ -492,7 +492,7 @@ def _body(**changes: object) -> dict[str, Any]:
 
 
 def test_a_live_line_leaves_the_cursor_visible(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing shows it again after SIGTERM, as from `timeout`, or Ctrl-Z."""
+    """Nothing would restore the cursor after SIGTERM or Ctrl-Z."""
     monkeypatch.setenv("TERM", "xterm")
     screen = io.StringIO()
     with LiveLine(Console(file=screen, force_terminal=True)):
@@ -501,7 +501,7 @@ def test_a_live_line_leaves_the_cursor_visible(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_progress_names_who_is_waited_for_and_why() -> None:
-    """`sos demo` under load: a person sees which node is waited for, not silence; a dead one with its words."""
+    """`sos demo` shows which node it waits for, and the last message of a dead node."""
     waits = _body(cluster_id=None, waiting=["waiting for n2 at a:1: no answer yet"])
     cases = [
         (_Admin("n1", [waits]), "waiting for n2 at a:1: no answer yet"),
@@ -517,7 +517,7 @@ def test_progress_names_who_is_waited_for_and_why() -> None:
 
 
 def test_progress_ends_with_the_last_node_or_at_the_deadline() -> None:
-    """Plain lines where there is no terminal; the deadline's message says what was waited for."""
+    """Without a terminal the output is plain lines. The timeout names what was waited for."""
     output = StringIO()
     progress = Progress(Console(file=output, soft_wrap=True))
     ready, late = _Admin("n1", [_body(ready=True)]), _Admin("n2", [_body(leader=None)])
@@ -534,7 +534,7 @@ def test_progress_ends_with_the_last_node_or_at_the_deadline() -> None:
 
 
 def test_an_unusable_certificate_starts_nothing(tmp_path: Path) -> None:
-    """HTTPS by certificate files: one line before any process or file of the node exists."""
+    """The error is one line, printed before any process or file of the node exists."""
     data, certificate = tmp_path / "data", tmp_path / "cert.pem"
     certificate.write_text("no certificate\n")
     tls = ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(certificate)]

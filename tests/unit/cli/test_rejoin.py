@@ -1,4 +1,4 @@
-"""`sos rejoin` asks the other members whether they serve."""
+"""`sos rejoin` checks whether the other members are serving."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def _member(name: str, listener: socket.socket) -> Member:
 
 
 def test_a_member_that_stands_still_is_not_waited_for() -> None:
-    """It held up the answer for 10 s, and Ctrl-C, too."""
+    """A hung member delays neither the result nor Ctrl-C."""
     with (
         socket.create_server(("127.0.0.1", 0)) as still,
         socket.create_server(("127.0.0.1", 0)) as serving,

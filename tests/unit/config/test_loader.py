@@ -1,4 +1,4 @@
-"""Configuration: sources, checks, and that no secret is shown."""
+"""The sources and checks of the configuration, and the hiding of secrets."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _problems(environment: dict[str, str] | None = None, **flags: str) -> tuple[
 
 
 def test_weaker_sources_give_way(tmp_path: Path) -> None:
-    """Design 4: flags > environment > TOML file > defaults, each setting under all three names."""
+    """Flags override variables, which override the TOML file, which overrides the defaults."""
     file = tmp_path / "sos.toml"
     file.write_text(
         '[s3]\nlisten = "127.0.0.1:9100"\nregion = "file"\n[admin]\nlisten = "127.0.0.1:9500"\n'
@@ -68,7 +68,7 @@ def test_seed_list_as_toml_table_or_list(tmp_path: Path) -> None:
 
 
 def test_a_node_without_seeds_is_a_cluster_of_one() -> None:
-    """Design 3: one node alone is a cluster of one, without a cluster key."""
+    """A node without seeds needs no cluster key."""
     config = _load()
 
     assert [seed.name for seed in config.node.seeds] == ["n1"]
@@ -76,7 +76,7 @@ def test_a_node_without_seeds_is_a_cluster_of_one() -> None:
 
 
 def test_a_node_that_joins_has_no_seeds() -> None:
-    """Design 4: --join names addresses of a cluster; what the others dial is the own --listen."""
+    """--join lists addresses of the cluster, and peers dial the node's own --listen."""
     config = _load({"SOS_CLUSTER_KEY": KEY}, join="h1:7000,h2:7000", listen="h4:7000")
 
     assert config.node.seeds == ()
@@ -88,7 +88,7 @@ def test_a_node_that_joins_has_no_seeds() -> None:
 
 
 def test_every_problem_is_reported_at_once(tmp_path: Path) -> None:
-    """House style 9: all errors together, each with its source; unknown keys are errors."""
+    """Each problem names its source, and unknown keys are errors."""
     file = tmp_path / "sos.toml"
     file.write_text("[node]\nnmae = 'n1'\n[bogus]\nx = 1\n[log]\nlevel = 'loud'\n")
 
@@ -112,7 +112,7 @@ def test_every_problem_is_reported_at_once(tmp_path: Path) -> None:
 def test_a_file_that_cannot_be_read_is_the_one_problem(
     tmp_path: Path, content: bytes | None
 ) -> None:
-    """One line, no traceback, and nothing called missing that may stand in the file."""
+    """Settings that the file may contain are not reported as missing."""
     file = tmp_path / "sos.toml"
     if content is not None:
         file.write_bytes(content)
@@ -125,7 +125,7 @@ def test_a_file_that_cannot_be_read_is_the_one_problem(
 
 
 def test_a_setting_that_is_wrong_is_not_called_missing() -> None:
-    """One mistake, one line."""
+    """One mistake gives one problem."""
     (problem,) = _problems(name="N 1")
     assert "a node name has" in problem
 
@@ -139,7 +139,7 @@ def test_a_setting_that_is_wrong_is_not_called_missing() -> None:
     ],
 )
 def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str]) -> None:
-    """`sos config check > sos.toml` is how a person begins a file: it must be read back as the same."""
+    """The output of `sos config check` loads back to the same configuration."""
     environment = {"SOS_CLUSTER_KEY": KEY}
     config = _load(environment, **flags)
     file = tmp_path / "sos.toml"
@@ -190,7 +190,7 @@ def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str])
     ],
 )
 def test_bad_settings_say_what_is_wrong(flags: dict[str, str], expected: str) -> None:
-    """One line that says what to do."""
+    """Each problem names its cause."""
     assert any(expected in problem for problem in _problems(None, **flags))
 
 
@@ -198,13 +198,13 @@ def test_bad_settings_say_what_is_wrong(flags: dict[str, str], expected: str) ->
     ("flag", "expected"), [("seeds", "the list is empty"), ("region", "a region has")]
 )
 def test_an_empty_value_is_no_default(flag: str, expected: str) -> None:
-    """`--seeds "$UNSET"` must not form a cluster of one, nor a region be nothing."""
+    """`--seeds "$UNSET"` must not form a cluster of one, and a region must not be empty."""
     with pytest.raises(ConfigProblems, match=expected):
         load({"data": "/tmp/x", "name": "n1", flag: ""}, environment={}, cores=2)
 
 
 def test_root_keys_come_in_pairs_and_are_never_shown() -> None:
-    """Design 11: no secret in what is printed, nor in a problem's text."""
+    """No secret appears in the output or in the text of a problem."""
     assert any("both or none" in p for p in _problems({"SOS_ROOT_ACCESS_KEY": "admin"}))
     short = _problems({"SOS_ROOT_ACCESS_KEY": "admin", "SOS_ROOT_SECRET_KEY": "hunter2"})
     assert not any("hunter2" in problem for problem in short)
@@ -224,7 +224,7 @@ def test_root_keys_come_in_pairs_and_are_never_shown() -> None:
 
 
 def test_cluster_key_from_a_file(tmp_path: Path) -> None:
-    """Design 4: SOS_CLUSTER_KEY or --cluster-key-file, not both."""
+    """SOS_CLUSTER_KEY and --cluster-key-file exclude each other."""
     file = tmp_path / "key"
     file.write_text(KEY + "\n")
 
@@ -234,7 +234,7 @@ def test_cluster_key_from_a_file(tmp_path: Path) -> None:
 
 
 def test_children_get_the_same_configuration() -> None:
-    """The value survives its way through JSON to a child process."""
+    """The configuration survives the JSON round trip to a child process."""
     config = _load(
         {"SOS_CLUSTER_KEY": KEY, "SOS_TEST_MODE": "1", "SOS_DIAL": "n2=127.0.0.1:11000"},
         seeds=SEEDS,
@@ -259,7 +259,7 @@ def _encrypted_key(directory: Path) -> Path:
 
 
 def test_a_usable_certificate_is_taken(tmp_path: Path) -> None:
-    """HTTPS by certificate files."""
+    """A valid certificate and key are accepted."""
     certificate, key = make_certificate(tmp_path)
     config = _load(s3_tls_cert=str(certificate), s3_tls_key=str(key))
     assert config.s3.tls_cert == str(certificate)
@@ -280,7 +280,7 @@ def test_a_usable_certificate_is_taken(tmp_path: Path) -> None:
 def test_an_unusable_certificate_is_one_problem(
     tmp_path: Path, name: str, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Bad input: found before anything is started, one line that names the flag and what is wrong."""
+    """The problem is found before anything starts, and one line names the flag and the cause."""
     certificate, key = map(str, make_certificate(tmp_path))
     (tmp_path / "other").mkdir()
     match name:
@@ -288,7 +288,7 @@ def test_an_unusable_certificate_is_one_problem(
             key = ""
         case "no such file":
             key = "/nonexistent.pem"
-        case "unreadable":  # root may read everything: the question itself is answered
+        case "unreadable":  # Root can read any file, so os.access is replaced.
             real = os.access
             monkeypatch.setattr(os, "access", lambda path, mode: path != key and real(path, mode))
         case "not a certificate":

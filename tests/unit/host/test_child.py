@@ -1,4 +1,4 @@
-"""A child dies with its parent from its first moment, not only once its imports are done."""
+"""A child dies with its parent even before its imports have finished."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ signal.pause()
 
 
 def test_a_child_that_is_still_importing_dies_with_its_parent(tmp_path: Path) -> None:
-    """Design 3: no child outlives its parent, however the parent dies, also in the first seconds."""
+    """No child outlives its parent, even if the parent is killed during the child's startup."""
     (tmp_path / "slow_to_import.py").write_text(_SLOW)
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}:{REPOSITORY}"}
     parent = subprocess.Popen(
@@ -49,7 +49,7 @@ def test_a_child_that_is_still_importing_dies_with_its_parent(tmp_path: Path) ->
 
 
 def test_a_process_lives_until_its_last_thread_has_ended() -> None:
-    """So long it holds its ports. One that was killed shows as a zombie before that, and a restart found them taken."""
+    """A killed process appears as a zombie while other threads still hold its ports."""
     program = (
         "import ctypes, signal, threading; threading.Thread(target=signal.pause).start(); "
         "ctypes.CDLL(None).pthread_exit(None)"
@@ -65,7 +65,7 @@ def test_a_process_lives_until_its_last_thread_has_ended() -> None:
 
 
 def test_run_by_hand_it_says_so() -> None:
-    """`python -m sos.host.process.child` without a supervisor: one line, exit code not 0."""
+    """Without a supervisor, the module prints one line and exits with a nonzero code."""
     done = subprocess.run(
         [sys.executable, "-m", "sos.host.process.child"],
         cwd=REPOSITORY,
@@ -77,7 +77,7 @@ def test_run_by_hand_it_says_so() -> None:
 
 
 def test_a_child_of_somebody_else_does_not_run() -> None:
-    """The parent that it was started for is gone already: it ends before it imports anything."""
+    """If its parent has died already, the child exits before it imports anything."""
     done = subprocess.run(
         [sys.executable, "-m", "sos.host.process.child", "1", "no_such_module"],
         cwd=REPOSITORY,

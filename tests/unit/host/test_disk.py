@@ -1,4 +1,4 @@
-"""The file protocol: one contract, kept by the machine's disk and by the simulated one."""
+"""The contract of ``Disk`` and ``File``, tested on the real and on the simulated disk."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Place:
 
 
 def test_written_bytes_are_read_back_and_gaps_are_zeros(place: Place) -> None:
-    """Guards: pread gives what pwrite wrote, and fewer bytes only at the end of the file."""
+    """pread returns what pwrite wrote, and fewer bytes only at the end of the file."""
     disk, root = place
     file = disk.create(f"{root}/a")
 
@@ -51,7 +51,7 @@ def test_written_bytes_are_read_back_and_gaps_are_zeros(place: Place) -> None:
 
 
 def test_fallocate_grows_with_zeros_and_keeps_what_is_there(place: Place) -> None:
-    """Guards: a preallocated segment reads as zeros where nothing was written."""
+    """A preallocated segment reads as zeros where nothing was written."""
     disk, root = place
     file = disk.create(f"{root}/a")
     file.pwrite(b"x", 0)
@@ -65,7 +65,7 @@ def test_fallocate_grows_with_zeros_and_keeps_what_is_there(place: Place) -> Non
 
 
 def test_names(place: Place) -> None:
-    """Guards: create, rename, unlink and listing agree on what exists."""
+    """create, rename, unlink and listing agree on which files exist."""
     disk, root = place
     disk.create(f"{root}/b").close()
     disk.create(f"{root}/a").close()
@@ -93,7 +93,7 @@ def test_names(place: Place) -> None:
 
 
 def test_read_only_files_are_not_written(place: Place) -> None:
-    """Guards: a reader cannot change a file by mistake."""
+    """A reader cannot change a file by mistake."""
     disk, root = place
     disk.create(f"{root}/a").close()
 
@@ -102,7 +102,7 @@ def test_read_only_files_are_not_written(place: Place) -> None:
 
 
 def test_a_copy_has_another_identity_and_a_moved_file_the_same(place: Place) -> None:
-    """Guards protocols.md 1.3: a copied data directory is noticed, a renamed file is not taken for one."""
+    """A copied data directory is detected, and a renamed file is not mistaken for a copy."""
     disk, root = place
     first = disk.create(f"{root}/a")
     own = first.identity()
@@ -115,7 +115,7 @@ def test_a_copy_has_another_identity_and_a_moved_file_the_same(place: Place) -> 
 
 
 def test_lock_keeps_a_second_one_out(place: Place) -> None:
-    """Guards: two processes never use one data directory."""
+    """Two processes never use the same data directory."""
     disk, root = place
     lock = disk.lock(f"{root}/lock")
     with pytest.raises(StartRefused, match="in use by another process") as refused:
@@ -129,7 +129,7 @@ def test_lock_keeps_a_second_one_out(place: Place) -> None:
 
 
 def test_a_lock_ends_with_its_process(tmp_path: Path) -> None:
-    """Guards: after a kill -9 the node starts again without a person removing anything."""
+    """After kill -9, the node restarts without manual cleanup."""
     program = (
         "import os, signal; from sos.host.disk import SystemDisk\n"
         f"SystemDisk().lock({str(tmp_path / 'lock')!r}); os.kill(os.getpid(), signal.SIGKILL)"
@@ -141,7 +141,7 @@ def test_a_lock_ends_with_its_process(tmp_path: Path) -> None:
 
 
 def test_files_are_private(tmp_path: Path) -> None:
-    """Guards design 11: files 0600, directories 0700, whatever the umask adds."""
+    """Files are 0600 and directories 0700, whatever the umask is."""
     disk = SystemDisk()
     old = os.umask(0)
     try:
@@ -155,7 +155,7 @@ def test_files_are_private(tmp_path: Path) -> None:
 
 
 def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
-    """Guards: a full disk is DiskFull, on the machine's own disk too (/dev/full answers ENOSPC)."""
+    """A full disk raises DiskFull. The real disk is tested with /dev/full."""
     file = SystemDisk().open("/dev/full", writable=True)
 
     with pytest.raises(DiskFull):
@@ -165,7 +165,7 @@ def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
 def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 43."""
+    """Short writes are continued until all data is written."""
     pwrite = os.pwrite
     monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, data[:3], offset))
     file = SystemDisk().create(str(tmp_path / "a"))
@@ -177,7 +177,7 @@ def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
 
 
 def test_an_error_of_the_disk_is_no_shortage(tmp_path: Path) -> None:
-    """P19: such an error is its own cause; a core that looked through the causes never ended."""
+    """P19: a disk error is its own cause, so walking the chain of causes must not loop forever."""
     with pytest.raises(FileNotFoundError) as raised:
         SystemDisk().create(str(tmp_path / "absent" / "a"))
 
@@ -185,7 +185,7 @@ def test_an_error_of_the_disk_is_no_shortage(tmp_path: Path) -> None:
 
 
 def test_a_failed_sync_stops_the_process() -> None:
-    """Guards design 11: a failed fsync is FatalStop with EXIT_DISK (a pipe cannot be synced)."""
+    """A failed fsync raises FatalStop with EXIT_DISK. A pipe serves as a file that cannot sync."""
     reading, writing = os.pipe()
     try:
         file = SystemDisk().open(f"/proc/self/fd/{writing}", writable=True)
@@ -207,7 +207,7 @@ def _simulated() -> SimDisk:
 
 
 def test_power_loss_keeps_what_was_synced_and_may_lose_the_rest() -> None:
-    """Guards faults.md 3.1.2: the injector does only what the real world may do."""
+    """The simulated power loss produces only states that a real disk can produce."""
     outcomes = set()
     for seed in range(40):
         disk = _simulated()
@@ -227,7 +227,7 @@ def test_power_loss_keeps_what_was_synced_and_may_lose_the_rest() -> None:
 
 
 def test_an_unsynced_name_is_lost_with_its_file() -> None:
-    """Guards faults.md 3.4 (names): fsync of a file alone does not keep its name."""
+    """Syncing a file does not make its name durable."""
     disk = _simulated()
     file = disk.create("/d/a")
     file.pwrite(b"x", 0)
@@ -239,7 +239,7 @@ def test_an_unsynced_name_is_lost_with_its_file() -> None:
 
 
 def test_crash_keeps_the_page_cache_and_closes_files() -> None:
-    """Guards faults.md 3.1.3: a killed process is not a power cut."""
+    """Unlike a power loss, a killed process loses no written data."""
     disk = _simulated()
     file = disk.create("/d/a")
     file.pwrite(b"x", 0)
@@ -254,7 +254,7 @@ def test_crash_keeps_the_page_cache_and_closes_files() -> None:
 
 
 def test_a_failed_sync_drops_the_dirty_sectors_and_the_next_succeeds() -> None:
-    """Guards: the simulated disk is as treacherous as Linux, so retrying a sync shows in tests."""
+    """The simulated disk behaves like Linux here, so tests catch code that retries a sync."""
     disk = _simulated()
     file = disk.create("/d/a")
     file.pwrite(b"x" * 600, 0)
@@ -279,7 +279,7 @@ def test_a_failed_sync_drops_the_dirty_sectors_and_the_next_succeeds() -> None:
     ],
 )
 def test_planned_faults_hit_the_nth_call(operation: str, call: Callable[[SimDisk], object]) -> None:
-    """Guards faults.md 3.1.5: each planned fault is hit once and counted."""
+    """Each planned fault is injected once and counted."""
     disk = _simulated()
     disk.create("/d/a")
     fault = disk.fail(operation, 1, "enospc", part="/d/")
@@ -292,7 +292,7 @@ def test_planned_faults_hit_the_nth_call(operation: str, call: Callable[[SimDisk
 
 
 def test_ignored_syncs_lose_everything() -> None:
-    """Guards: the control run (no fsync) can fail, so a passing durability test means something."""
+    """A control run without fsync loses data, which shows that durability tests can fail."""
     disk = _simulated()
     disk.ignore_syncs = True
     file = disk.create("/d/a")
@@ -306,7 +306,7 @@ def test_ignored_syncs_lose_everything() -> None:
 def test_a_shared_directory_is_open_before_its_names_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """fsync(2): a descriptor that is opened after the failed sync of another never hears of it."""
+    """Linux does not report a failed sync to descriptors that are opened later (fsync(2))."""
     synced: list[int] = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
     (tmp_path / "shared").mkdir()
@@ -321,7 +321,7 @@ def test_a_shared_directory_is_open_before_its_names_change(
 def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: a start called its vote, its identity or its catalog lost, and a sound member was emptied."""
+    """Otherwise a start would consider its vote, identity or catalog lost, and reset the node."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(OSError, match="Cannot allocate memory"):
@@ -333,7 +333,7 @@ def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
 def test_a_failed_close_does_not_hide_a_failed_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 40: network file systems tell of a lost write at both; the process must end for the first."""
+    """Network file systems report a lost write at both calls. The sync error must prevail."""
     file = SystemDisk().create(str(tmp_path / "file"))
     real_close = os.close
 
@@ -352,7 +352,7 @@ def test_a_failed_close_does_not_hide_a_failed_sync(
 def test_no_space_at_a_sync_is_no_lack_of_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
-    """P19: a node that only lacked room is started again unasked; one whose sync failed never is, whatever it said."""
+    """P19: a node restarts automatically after a full disk, but never after a failed sync."""
     monkeypatch.setattr(os, call, failing(errno.ENOSPC))
 
     def write_by_disk() -> None:
@@ -370,7 +370,7 @@ def test_no_space_at_a_sync_is_no_lack_of_room(
 
 
 def test_a_lack_of_room_does_not_hide_a_failed_sync() -> None:
-    """P19: where blocks are copied on write, the cleaning up after it may find none."""
+    """P19: on a copy-on-write file system, the cleanup after a failed sync may find no space."""
     full = DiskFull(errno.ENOSPC, "unlink")
     full.__context__ = FatalStop("sync", exit_code=EXIT_DISK)
 

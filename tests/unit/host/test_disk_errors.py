@@ -1,4 +1,4 @@
-"""Which ends with 74 are held against a disk (scenario 40)."""
+"""Which exits with ``EXIT_DISK`` count as disk faults."""
 
 from __future__ import annotations
 
@@ -41,14 +41,16 @@ def _leave_free(monkeypatch: pytest.MonkeyPatch, free_bytes: int) -> None:
 def test_errors_count_below_the_reserve_too(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A node may run there for days. The only member must not be told to empty its directory."""
+    """A node may run below its reserve for days. A sole member must not be told to wipe itself."""
     _leave_free(monkeypatch, disk_sizes(config).reserve - 1)
     with pytest.raises(StartRefused, match=r"failed twice.* only if other members have the data"):
         _end_twice_and_start(config)
 
 
 def test_the_empty_place_of_a_directory_is_no_room(config: Config, tmp_path: Path) -> None:
-    """P1: a full disk was unmounted while its node waited, which then formed a new cluster on the mount point."""
+    """P1: if the full disk is unmounted, the node must not form a new cluster on the mount
+    point.
+    """
     (tmp_path / "identity").touch()
     assert has_room_again(config)
 
@@ -61,7 +63,7 @@ def test_the_empty_place_of_a_directory_is_no_room(config: Config, tmp_path: Pat
 def test_a_copy_on_a_new_disk_starts_at_once(
     config: Config, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Who did as told was told again to replace the disk."""
+    """An operator who followed the advice must not be told to replace the disk again."""
     with pytest.raises(StartRefused, match="copy the directory"):
         _end_twice_and_start(config)
 
@@ -71,13 +73,13 @@ def test_a_copy_on_a_new_disk_starts_at_once(
 
 
 def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With some space the node starts at once."""
+    """The node starts as soon as space is free."""
     _leave_free(monkeypatch, 0)
     _end_twice_and_start(config)
 
 
 def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`df` does not show it. With a larger one the node starts at once."""
+    """`df` does not show a quota. The node starts as soon as the quota is raised."""
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.EDQUOT))
     _end_twice_and_start(config)
     assert list(Path(config.node.data, "blobs").iterdir()) == []
@@ -86,6 +88,6 @@ def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch)
 def test_a_file_of_another_user_is_no_bad_disk(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After `chown` the node starts at once. Root may read everything: the question itself is answered."""
+    """The node starts right after `chown`. Root can read any file, so os.access is replaced."""
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "vote")
     _end_twice_and_start(config)

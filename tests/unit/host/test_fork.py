@@ -1,4 +1,4 @@
-"""A copy of a process begins as if it were a new program, and nothing of its parent's runs or ends in it."""
+"""A forked child starts like a new program, and runs none of its parent's cleanup code."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _run(tmp_path: Path, module: str, body: str) -> subprocess.Popen[str]:
 
 
 def test_it_has_what_it_was_given_and_no_more(tmp_path: Path) -> None:
-    """Sockets of others would stay open as long as it lives; secrets are for the core alone to hand on."""
+    """The child must neither keep other sockets open nor have secrets in its environment."""
     module = """
 import json, os, signal, sys
 def main():
@@ -84,7 +84,7 @@ def main():
     ],
 )
 def test_its_end_is_its_own(tmp_path: Path, ending: str, code: int) -> None:
-    """The parent's ``finally`` runs in the parent alone: that of a demo removes the data."""
+    """The parent's ``finally`` blocks run only in the parent. The demo's removes the data."""
     module = f"import os, sys\nsys.stderr = open(os.devnull, 'w')\ndef main():\n    {ending}\n"
     parent = _run(tmp_path, module, "print(start('copied').wait())")
     told, _ = parent.communicate(timeout=20)
@@ -92,14 +92,14 @@ def test_its_end_is_its_own(tmp_path: Path, ending: str, code: int) -> None:
 
 
 def test_exit_handlers_run_where_they_were_made(tmp_path: Path) -> None:
-    """The log's last lines leave by one."""
+    """An exit handler flushes the last log lines."""
     module = "import atexit\ndef main():\n    atexit.register(lambda: print('its own'))\n"
     told, _ = _run(tmp_path, module, "start('copied').wait()").communicate(timeout=20)
     assert told.splitlines() == ["its own", *_END]
 
 
 def test_it_dies_with_its_parent(tmp_path: Path) -> None:
-    """Design 3: no child outlives its parent, however the parent dies."""
+    """No child outlives its parent, however the parent dies."""
     module = (
         "import os, signal\ndef main():\n    print(os.getpid(), flush=True)\n    signal.pause()\n"
     )
@@ -116,7 +116,7 @@ def test_it_dies_with_its_parent(tmp_path: Path) -> None:
 
 
 def test_not_beside_other_threads(tmp_path: Path) -> None:
-    """What they hold locked would stay so in the copy."""
+    """Locks held by other threads would stay locked in the child."""
     body = "threading.Thread(target=signal.pause, daemon=True).start(); print(can_fork())"
     told, _ = _run(tmp_path, "", body).communicate(timeout=20)
     assert told.splitlines() == ["False", *_END]

@@ -1,4 +1,4 @@
-"""The ports of a node, before anything is started."""
+"""The checks of ports and the data directory before a node starts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.faults.capabilities import needs
 
 
 def test_a_port_that_the_last_self_still_holds_is_waited_for() -> None:
-    """Else a node that was killed and started again at once would stay down: a taken port is the user's to mend."""
+    """Otherwise a node that is restarted right after a kill would fail on its own old port."""
     last_self = socket.create_server(("127.0.0.1", 0))
     address = Address(host="127.0.0.1", port=last_self.getsockname()[1])
     with pytest.raises(StartRefused, match="Address already in use"):
@@ -37,7 +37,7 @@ def _resolve(monkeypatch: pytest.MonkeyPatch, ip: str) -> None:
 
 @pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="no IPv6")
 def test_a_name_may_have_only_an_address_of_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The others dialed it, and its own node said that it is not known."""
+    """Peers can dial such a name, so the node must be able to bind it."""
     _resolve(monkeypatch, "::")
     with open_listener(Address(host="six", port=0), purpose="S3", flag="--s3") as listener:
         assert listener.family == socket.AF_INET6
@@ -54,14 +54,16 @@ def _launcher(data: Path, host: str) -> SystemLauncher:
 def test_a_name_that_only_this_machine_reaches_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Debian's /etc/hosts: the node listened where nobody could come, and said nothing."""
+    """Debian's /etc/hosts maps the host name to loopback, where no peer could connect."""
     _resolve(monkeypatch, "127.0.1.1")
     with pytest.raises(StartRefused, match=r"host1 is 127\.0\.1\.1 here"):
         _launcher(tmp_path, "host1").open()
 
 
 def test_a_part_on_another_disk_is_refused(tmp_path: Path) -> None:
-    """Its room is not watched; and where that disk is not mounted, the node would heal onto this one."""
+    """Its free space is not monitored, and without that disk the node would rebuild onto this
+    one.
+    """
     (tmp_path / "blobs").symlink_to("/mnt/large")
     with pytest.raises(StartRefused, match="blobs is a link or a mount point"):
         _launcher(tmp_path, "127.0.0.1").open()
@@ -69,7 +71,7 @@ def test_a_part_on_another_disk_is_refused(tmp_path: Path) -> None:
 
 @needs("tmpfs")
 def test_a_part_that_is_mounted_from_the_same_disk_is_refused(tmp_path: Path) -> None:
-    """Once damaged it could not be put aside: a mount point keeps its name."""
+    """A mount point cannot be renamed, so it could not be quarantined."""
     part = tmp_path / "blobs"
     part.mkdir()
     subprocess.run(["mount", "--bind", part, part], check=True)
