@@ -5,6 +5,14 @@ from __future__ import annotations
 import errno
 from typing import Final
 
+from sos.base import advice
+from sos.base.advice import KEEP_ADVICE as KEEP_ADVICE  # moved
+from sos.base.advice import LOST_DIRECTORY_ADVICE as LOST_DIRECTORY_ADVICE  # moved
+from sos.base.advice import NO_WRITES_WORDS as NO_WRITES_WORDS  # moved
+from sos.base.advice import OTHER_COPIES_ADVICE as OTHER_COPIES_ADVICE  # moved
+from sos.base.advice import REJOIN_ADVICE as REJOIN_ADVICE  # moved
+from sos.base.advice import without_advice as without_advice  # moved
+
 EXIT_USAGE: Final = 2  # Invalid flags, configuration, seed list or key. Nothing was written.
 # EX_CANTCREAT: a write (not a sync) of the core found the disk full. The supervisor waits for
 # space.
@@ -30,31 +38,6 @@ _NO_THREAD: Final = "can't start new thread"  # CPython has no exception type fo
 # The marker file that a process leaves in the data directory when it exits because of damage. The
 # next start then treats the directory as damaged.
 DAMAGE_NOTE_NAME: Final = "damaged"
-
-# For a node that has lost its durable Raft state and does not rebuild automatically.
-LOST_DIRECTORY_ADVICE: Final = (
-    "the only member of a cluster has nobody to heal it: put back what is missing, or go on with what is left: "
-    "`sos recover DIR --only NAME` says what that is"
-)
-REJOIN_ADVICE: Final = (
-    "a member of a cluster comes back as an empty one by itself when it is started with its --seeds, or by "
-    f"`sos rejoin DIR`; {LOST_DIRECTORY_ADVICE}"
-)
-
-# `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
-NO_WRITES_WORDS: Final = "takes writes, and has completed none"
-
-# Shown before an operator gives up blobs of which no member has an intact replica.
-OTHER_COPIES_ADVICE: Final = (
-    "a node that is no member now may still have them: start one that went down while it healed; on one that was removed, or "
-    "left out by `sos recover`: `sos rejoin DIR`, start it, `sos member add`"
-)
-
-# For a node that holds acknowledged writes which a majority has lost.
-KEEP_ADVICE: Final = (
-    "keep this directory, it may have the only copy of acknowledged writes. What to do: docs/operations.md, "
-    '"Disks that were put back"'
-)
 
 
 class SosError(Exception):
@@ -158,9 +141,9 @@ def is_shortage(error: BaseException | None) -> bool:
     seen: set[int] = set()  # ``raise error from error`` makes an error its own cause.
     while error is not None and id(error) not in seen:
         seen.add(id(error))
-        is_told = isinstance(error, OSError) and error.errno in SHORTAGE_ERRNOS
+        is_errno = isinstance(error, OSError) and error.errno in SHORTAGE_ERRNOS
         is_thread = isinstance(error, RuntimeError) and str(error) == _NO_THREAD
-        if is_told or is_thread or isinstance(error, MemoryError | Shortage):
+        if is_errno or is_thread or isinstance(error, MemoryError | Shortage):
             return True
         error = error.__cause__
     return False
@@ -220,9 +203,4 @@ class MajorityForgot(FatalStop):
     """
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"{why}: {KEEP_ADVICE}", exit_code=EXIT_REMOVED)
-
-
-def without_advice(why: str) -> str:
-    """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
-    return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")
+        super().__init__(f"{why}: {advice.KEEP_ADVICE}", exit_code=EXIT_REMOVED)

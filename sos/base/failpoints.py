@@ -75,7 +75,7 @@ NAMES: Final = frozenset(
         "wipe.before_note_removed",
     }
 )
-_TOLD: Final = "told"
+_REPORT_KEY: Final = "told"
 _PAUSE_POLL_S: Final = 0.005
 
 
@@ -99,7 +99,7 @@ class _Armed:
 # This state is global, because a failpoint affects the whole process. It is empty outside tests.
 _armed: dict[str, _Armed] = {}
 _reached: set[str] = set()
-_told: list[str] = []  # The files given as ``told=FILE``.
+_report_files: list[str] = []  # The files given as ``told=FILE``.
 
 
 def hit(name: str) -> None:
@@ -114,13 +114,13 @@ def arm(specification: str | None, *, test_mode: bool) -> None:
     Raises: StartRefused for an unknown name or action. This also applies without ``test_mode``, so
     that a misspelling is never ignored.
     """
-    armed, told = _parse(specification or "")
+    armed, report_files = _parse(specification or "")
     _armed.clear()
     _reached.clear()
-    _told.clear()
+    _report_files.clear()
     if test_mode:
         _armed.update(armed)
-        _told.extend(told)
+        _report_files.extend(report_files)
 
 
 def reached() -> frozenset[str]:
@@ -138,8 +138,8 @@ def _act(name: str) -> None:
     # Another thread may hit the failpoint before the kill takes effect, and must not pass either.
     if point.hits_left > 0 or (point.hits_left < 0 and point.action is not Action.KILL):
         return
-    for path in _told:
-        _tell(path, name)
+    for path in _report_files:
+        _report(path, name)
     match point.action:
         case Action.KILL:
             os.kill(os.getpid(), signal.SIGKILL)
@@ -151,7 +151,7 @@ def _act(name: str) -> None:
             _pause(point.file)
 
 
-def _tell(path: str, name: str) -> None:
+def _report(path: str, name: str) -> None:
     """Append ``name`` as one line. This is atomic even if several processes write."""
     file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC, 0o600)
     try:
@@ -170,18 +170,18 @@ def _pause(path: str) -> None:
 def _parse(specification: str) -> tuple[dict[str, _Armed], list[str]]:
     """Return the failpoints by name, and the files given as ``told=FILE``."""
     armed: dict[str, _Armed] = {}
-    told: list[str] = []
+    report_files: list[str] = []
     for part in filter(None, (part.strip() for part in specification.split(";"))):
         name, _, action = part.partition("=")
-        if name == _TOLD and action:
-            told.append(action)
+        if name == _REPORT_KEY and action:
+            report_files.append(action)
             continue
         if name not in NAMES:
             raise StartRefused(
                 f"SOS_FAILPOINTS: no failpoint is named {name!r}: see sos/base/failpoints.py"
             )
         armed[name] = _parse_action(part, action)
-    return armed, told
+    return armed, report_files
 
 
 def _parse_action(part: str, text: str) -> _Armed:
@@ -195,7 +195,7 @@ def _parse_action(part: str, text: str) -> _Armed:
     complete = bool(file) == (word == Action.PAUSE.value)
     if not known or not complete or len(rest) > 1 or not count.isdecimal() or int(count) < 1:
         raise StartRefused(
-            f"SOS_FAILPOINTS: {part!r} is not NAME=kill|eio|enospc|pause:FILE, with "
-            ":COUNT and @GATE if wanted"
+            f"SOS_FAILPOINTS: {part!r} is not NAME=kill|eio|enospc|pause:FILE, optionally "
+            "followed by :COUNT and @GATE"
         )
     return _Armed(action=Action(word), file=file, hits_left=int(count), gate=gate)

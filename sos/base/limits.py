@@ -58,10 +58,6 @@ BLOB_DURABLE_S_MAX: Final = 30.0
 # How long a blob transfer between nodes may stall. Must exceed BODY_IDLE_S_MAX.
 PEER_BODY_IDLE_S_MAX: Final = 30.0
 
-# --- resync and scrub -----------------------------------------------------------------------------
-# Per returning member: at 390 MiB/s the p99 of 4 KiB requests beside it rose fivefold on two cores.
-RESYNC_BYTES_S_MAX: Final = 120 * MIB
-RESYNC_BYTES_S_MIN: Final = 4 * MIB  # of a gateway that gives copies, however long clients wait
 # The cost of a blob's syncs and catalog row, expressed in bytes.
 RESYNC_BLOB_BYTES: Final = 44 * KIB
 RESYNC_PARALLEL: Final = 16  # Small blobs in flight to one member. They mostly wait for syncs.

@@ -9,8 +9,7 @@ import click
 
 from sos import __version__
 from sos.base.errors import SosError, StartRefused
-from sos.cli.options import given_flags, node_options
-from sos.cli.platforms import require_linux
+from sos.cli.options import given_flags, node_options, require_linux
 from sos.config.loader import ConfigProblems, load
 from sos.config.rendering import describe
 

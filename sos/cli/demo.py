@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import os
-import random
-import secrets
 import shutil
-import socket
 import tempfile
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -23,22 +18,23 @@ from rich.console import Console
 from sos.admin.client import ask
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
+from sos.cli.demo_config import STATE_FILE, demo_configs
+from sos.cli.demo_examples import show_endpoints
 from sos.cli.options import DIRECTORY
-from sos.cli.paste import show_endpoints
 from sos.cli.progress import Progress
 from sos.config.data_path import check_data_path
-from sos.config.loader import Address, Config, load
+from sos.config.loader import Address, Config
 from sos.config.root_keys_file import RootPair, read_file
 from sos.node.launcher import SystemLauncher, prepare_directory
-from sos.node.supervisor import Node, NodePhase, RoomWaits, Supervision
+from sos.node.processes import Node, NodePhase
+from sos.node.supervisor import RoomWaits
+from sos.node.supervisor_loop import Supervision
 
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0
 _DEAD_POLL_S: Final = 0.02
 _RESTARTS_MAX: Final = 5  # A node that keeps failing after this many restarts ends the demo.
-_CALM_S: Final = 30.0
-_NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.
-_MEMORY: Final = "demo.json"
+_RESTART_WINDOW_S: Final = 30.0
 # Node ports are stored in the data directory, so another directory gets other ports.
 _PORT_FLAGS: Final = {
     "s3": "--s3-port",
@@ -46,8 +42,6 @@ _PORT_FLAGS: Final = {
     "node": "--data",
     "blob": "--data",
 }
-# The variables that demo nodes inherit. The demo chooses directories, names and ports itself.
-_PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "SOS_FAILPOINTS")
 
 Walk = Callable[["DemoControl"], int]
 
@@ -87,7 +81,7 @@ class DemoControl:
         end = time.monotonic() + _DEAD_S_MAX
         while node.phase is not NodePhase.DEAD:
             if time.monotonic() > end:
-                raise StartRefused(f"{node.config.node.name} does not end after SIGKILL")
+                raise StartRefused(f"{node.config.node.name} did not exit after SIGKILL")
             time.sleep(_DEAD_POLL_S)
 
     def bring_back(self, number: int) -> None:
@@ -154,24 +148,27 @@ class _Watched:
     metavar="N",
     default=3,
     type=click.IntRange(1, 9),
-    help="how many nodes, 1 to 9 (default 3)",
+    help="The number of nodes, 1 to 9. [default: 3]",
 )
 @click.option(
-    "--data", metavar="DIR", type=DIRECTORY, help="keep the data there (default: temporary)"
+    "--data",
+    metavar="DIR",
+    type=DIRECTORY,
+    help="Keep the data in this directory. [default: a temporary one]",
 )
 @click.option(
     "--s3-port",
     metavar="PORT",
     default=9000,
     type=click.IntRange(1, 65000),
-    help="S3 port of the first node, the others follow (default 9000)",
+    help="The first node's S3 port. Further nodes use the next ports. [default: 9000]",
 )
 @click.option(
     "--admin-port",
     metavar="PORT",
     default=9400,
     type=click.IntRange(1, 65000),
-    help="admin port of the first node, the others follow (default 9400)",
+    help="The first node's admin port. Further nodes use the next ports. [default: 9400]",
 )
 def demo(nodes: int, data: str | None, s3_port: int, admin_port: int) -> None:
     """Run a whole cluster on this machine until Ctrl-C."""
@@ -218,8 +215,8 @@ def _run(
     supervision.listen()
     for node in nodes:
         node.start()
-    shower = threading.Thread(target=_show, args=(control, walk), daemon=True)
-    shower.start()
+    reporter = threading.Thread(target=_report, args=(control, walk), daemon=True)
+    reporter.start()
     code = supervision.run()
     console.print("stopped")
     return code
@@ -227,8 +224,8 @@ def _run(
 
 def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Node]:
     """Acquire the nodes' ports and directories. Raises: StartRefused, after removing new files."""
-    memory = os.path.join(directory, _MEMORY)
-    is_first = not os.path.exists(memory)
+    state_path = os.path.join(directory, STATE_FILE)
+    is_first = not os.path.exists(state_path)
     problems, _ = check_data_path(os.path.abspath(directory), ())
     if is_first and problems:
         raise StartRefused("; ".join(problems))
@@ -236,7 +233,7 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
     configs: list[Config] = []
     nodes: list[Node] = []
     try:
-        configs = _configs(count, directory, s3_port, admin_port)
+        configs = demo_configs(count, directory, s3_port, admin_port)
         for config in configs:
             log_path = os.path.join(directory, f"{config.node.name}.log")
             launcher = SystemLauncher(config, log_path=log_path, flags=_PORT_FLAGS)
@@ -245,7 +242,7 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
     except StartRefused:
         if is_first:
             with suppress(OSError):
-                os.unlink(memory)
+                os.unlink(state_path)
             for path in [
                 *(config.node.data for config in configs),
                 *([directory] if is_new else []),
@@ -276,7 +273,7 @@ class _Restarter:
             self._control.room_waits.begin(node)
             return
         now = time.monotonic()
-        deaths = [at for at in self._deaths.get(node, []) if now - at < _CALM_S] + [now]
+        deaths = [at for at in self._deaths.get(node, []) if now - at < _RESTART_WINDOW_S] + [now]
         self._deaths[node] = deaths
         if len(deaths) > _RESTARTS_MAX:
             console.print(f"{name} keeps ending with {node.exit_code}: {_last_line(node)}")
@@ -292,15 +289,15 @@ def _last_line(node: Node) -> str:
         lines = path.read_text(errors="replace").strip().splitlines()
     except OSError:
         return ""
-    told = [line for line in lines if line.startswith("sos: ")]
-    return (told or lines or [""])[-1]
+    errors = [line for line in lines if line.startswith("sos: ")]
+    return (errors or lines or [""])[-1]
 
 
-def _show(control: DemoControl, walk: Walk | None) -> None:
-    """Run ``_tell`` and end the demo on an error or a closed pipe (`sos demo | head`)."""
+def _report(control: DemoControl, walk: Walk | None) -> None:
+    """Run ``_wait_and_walk`` and end the demo on an error or a closed pipe (`sos demo | head`)."""
     code = 1
     try:
-        code = _tell(control, walk)
+        code = _wait_and_walk(control, walk)
     except (StartRefused, OSError) as error:
         control.console.print(f"sos: {error}")
     finally:  # rich raises SystemExit when the pipe is closed.
@@ -308,7 +305,7 @@ def _show(control: DemoControl, walk: Walk | None) -> None:
             control.finish(code)
 
 
-def _tell(control: DemoControl, walk: Walk | None) -> int:
+def _wait_and_walk(control: DemoControl, walk: Walk | None) -> int:
     """Wait for the nodes, run ``walk``, and return the exit code. Negative means keep running."""
     started = time.monotonic()
     control.wait_ready(*range(1, len(control.nodes) + 1))
@@ -324,86 +321,3 @@ def _tell(control: DemoControl, walk: Walk | None) -> int:
         secret_key=keys.secret_key,
     )
     return code
-
-
-def _configs(count: int, directory: str, s3_port: int, admin_port: int) -> list[Config]:
-    """One configuration per node. The node ports and cluster key are stored in ``directory``."""
-    memory = _remembered(count, directory)
-    names = [f"n{number}" for number in range(1, count + 1)]
-    seeds = ",".join(
-        f"{name}=127.0.0.1:{port}" for name, port in zip(names, memory.ports, strict=True)
-    )
-    environment = {k: v for k, v in os.environ.items() if k.startswith(_PASSED_ENV)}
-    environment["SOS_CLUSTER_KEY"] = memory.cluster_key
-    return [
-        load(
-            {
-                "data": os.path.join(directory, name),
-                "name": name,
-                "seeds": seeds,
-                "gateways": "1",
-                "s3": f"127.0.0.1:{s3_port + offset}",
-                "admin": f"127.0.0.1:{admin_port + offset}",
-            },
-            environment=environment,
-        )
-        for offset, name in enumerate(names)
-    ]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Memory:
-    """The state that a demo with ``--data`` needs at its next start."""
-
-    cluster_key: str
-    ports: list[int]
-
-
-def _remembered(count: int, directory: str) -> _Memory:
-    path = os.path.join(directory, _MEMORY)
-    if os.path.exists(path):
-        try:
-            with open(path, encoding="utf-8") as stream:
-                document = json.load(stream)
-            memory = _Memory(
-                cluster_key=str(document["cluster_key"]), ports=[int(p) for p in document["ports"]]
-            )
-        except (OSError, ValueError, KeyError, TypeError) as error:
-            raise StartRefused(
-                f"{path} cannot be read, and without its keys and ports the nodes beside it do not find "
-                "each other: put it back, or choose another --data"
-            ) from error
-        if len(memory.ports) != count:
-            raise StartRefused(
-                f"{directory} holds a demo of {len(memory.ports)} nodes: start it with "
-                f"--nodes {len(memory.ports)}, or choose another --data"
-            )
-        return memory
-    memory = _Memory(cluster_key=secrets.token_hex(32), ports=_free_ports(count))
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
-        json.dump({"cluster_key": memory.cluster_key, "ports": memory.ports}, stream)
-    return memory
-
-
-def _free_ports(count: int) -> list[int]:
-    """Find free pairs of node and blob ports. A random start keeps concurrent demos apart."""
-    start = random.randrange(len(_NODE_PORTS))  # noqa: S311 - no secret
-    found: list[int] = []
-    for step in range(len(_NODE_PORTS)):
-        port = _NODE_PORTS[(start + step) % len(_NODE_PORTS)]
-        if _is_free(port) and _is_free(port + 1):
-            found.append(port)
-            if len(found) == count:
-                return found
-    raise StartRefused("no free ports between 10000 and 32767 for the traffic between nodes")
-
-
-def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-        return True

@@ -1,13 +1,15 @@
-"""Flags that several commands share, and the one way a command ends with an error."""
+"""Flags, checks and error handling that several commands share."""
 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any, NoReturn, TypeVar
 
 import click
 
+from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
 from sos.config.rendering import flag_help
@@ -18,7 +20,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class UserPath(click.Path):
-    """A path as a person types it: see ``resolve_path``."""
+    """A path argument that ``resolve_path`` trims and expands."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:  # noqa: ANN401
         try:
@@ -63,7 +65,7 @@ def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
 
 
 def admin_option(function: Function) -> Function:
-    """``--admin HOST:PORT`` of the node to ask."""
+    """Add ``--admin HOST:PORT``, the node that the command contacts."""
     return click.option(
         "--admin",
         "admin",
@@ -82,20 +84,20 @@ def _parse_admin(context: click.Context, parameter: click.Parameter, value: str)
 
 
 def confirm(question: str) -> None:
-    """Go on only if a person says yes. Raises: CommandFailed: nothing was changed."""
+    """Ask for confirmation. Raises: CommandFailed unless the user agrees."""
     try:
         agrees = click.confirm(question)
     except click.Abort as error:
-        click.echo()  # end the line of the question
+        click.echo()  # End the prompt's line.
         if isinstance(error.__context__, EOFError):
-            fail("nobody answers here, so nothing was changed: --yes goes on without a question", 2)
+            fail("no input to confirm with, so nothing was changed: --yes skips the question", 2)
         raise CommandFailed("nothing was changed", 130) from None
     if not agrees:
         fail("nothing was changed")
 
 
 class CommandFailed(click.ClickException):
-    """A command ends with one line and its own exit code."""
+    """Ends a command with a one-line message and the given exit code."""
 
     def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(message)
@@ -107,5 +109,11 @@ class CommandFailed(click.ClickException):
 
 
 def fail(message: str, exit_code: int = 1) -> NoReturn:
-    """End the command with one line."""
+    """End the command with a one-line error message."""
     raise CommandFailed(message, exit_code)
+
+
+def require_linux(command: str) -> None:
+    """Raise StartRefused on another operating system. Client commands do not need this check."""
+    if sys.platform != "linux":
+        raise StartRefused(f"`{command}` needs Linux: run it in a container or a virtual machine")

@@ -16,11 +16,11 @@ from sos.base.errors import StartRefused
 from sos.config.model import Address
 
 READY: Final = "ready"
-_ASK_S: Final = 0.05
+_POLL_S: Final = 0.05
 _ANSWER_S_MAX: Final = 5.0  # /status runs a read barrier, which may wait for a leader.
 _REPEAT_S: Final = 2.0  # Print a plain line at least this often, so the command does not seem hung.
 _CHANGE_S: Final = 0.5  # Print a changed state at most this often.
-_LOOK_S: Final = 0.02
+_REFRESH_S: Final = 0.02
 
 
 class Watched(Protocol):
@@ -60,7 +60,7 @@ class Progress:
                 if time.monotonic() - started > deadline_s:
                     raise StartRefused(f"not ready within {deadline_s:.0f} s: {waits}")
                 line.show(waits)
-                time.sleep(_LOOK_S)
+                time.sleep(_REFRESH_S)
 
 
 class LiveLine:
@@ -113,7 +113,7 @@ def _watch(node: Watched, states: dict[str, str], done: threading.Event) -> None
         states[node.name] = node_state(node.admin, node.ended)
         if states[node.name] == READY:
             return
-        done.wait(_ASK_S)
+        done.wait(_POLL_S)
 
 
 def node_state(admin: Address, ended: Callable[[], str | None]) -> str:

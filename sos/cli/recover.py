@@ -21,40 +21,46 @@ from sos.host.disk import OwnersDisk
 from sos.raft.epochs import count_of
 
 
-class _Heard(Enum):
+class _Probe(Enum):
     """The result of probing a member's node address."""
 
-    NOBODY = auto()
-    NO_SIGN = auto()  # The connection attempt timed out.
-    SILENCE = auto()
-    ANSWER = auto()
+    REFUSED = auto()
+    UNREACHABLE = auto()  # The connection attempt timed out.
+    HUNG = auto()
+    RUNNING = auto()
 
 
 @click.command()
 @click.argument("directory", metavar="DIR", type=DIRECTORY)
-@click.option("--only", required=True, metavar="NAME,...", help="all members that survived")
+@click.option(
+    "--only", required=True, metavar="NAME,...", help="The names of all surviving members."
+)
 @click.option(
     "--epoch",
     type=click.IntRange(0, 2**31 - 1),  # Half the range of the epoch field in the handshake.
     default=0,
-    help="that another survivor began: its command prints it",
+    help="The epoch that `sos recover` printed on the first survivor.",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="although somebody answers at a member's address",
+    help="Continue even if a process responds at another member's address.",
 )
 @click.option(
-    "--never-admitted", default="", metavar="NAME,...", help="nodes that only waited to be members"
+    "--never-admitted",
+    default="",
+    metavar="NAME,...",
+    help="Nodes that asked to join but never became members.",
 )
 @click.option(
     "--bodies-from",
     multiple=True,
     type=UserPath(exists=True, dir_okay=False, resolve_path=True),
     metavar="FILE",
-    help="the catalog/*/data.mdb of another stopped member, for small bodies that are damaged here; may be repeated",
+    help="The catalog/*/data.mdb of another stopped member, from which to restore small "
+    "objects that are damaged here. May be repeated.",
 )
-@click.option("--yes", is_flag=True, help="do not ask")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def recover(
     directory: str,
     only: str,
@@ -71,7 +77,7 @@ def recover(
     """
     names = split_list(only)
     if bodies_from and len(set(names)) > 1:
-        raise click.UsageError("--bodies-from is for a node that goes on alone: name one in --only")
+        raise click.UsageError("--bodies-from needs a single survivor: name one in --only")
     run = partial(
         recover_directory,
         OwnersDisk(),
@@ -101,41 +107,48 @@ def _refuse_living(survey: Survey, plan: Plan) -> None:
     A running member would later exit, or continue as a separate cluster.
     """
     with ThreadPoolExecutor() as pool:
-        heard = {
-            f"{one.name} at {one.address}": pool.submit(_knock, one.address) for one in plan.idle
+        probes = {
+            f"{one.name} at {one.address}": pool.submit(_probe, one.address) for one in plan.idle
         }
-    living = [who for who, what in heard.items() if what.result() is _Heard.ANSWER]
-    silent = [who for who, what in heard.items() if what.result() is _Heard.SILENCE]
+    living = [who for who, what in probes.items() if what.result() is _Probe.RUNNING]
+    silent = [who for who, what in probes.items() if what.result() is _Probe.HUNG]
     if silent and not living:
         fail(
-            f"{', '.join(silent)} takes connections and does not answer: a process that is paused, hangs or is starting, and may go "
-            "on with its data. Let it go on, and see `sos status` there; or end it, then repeat this; `--force` if that is no node of SOS"
+            f"{', '.join(silent)} takes connections and does not answer: the process is "
+            "paused, hung or starting, and may resume with its data. Let it resume and check "
+            "`sos status` there, or stop it and repeat this command. Use `--force` if it is "
+            "not an SOS node"
         )
     if living and survey.knows_more:
         fail(
-            f"{', '.join(living)} answers: the cluster went on without what only this directory has, and would end when it hears "
-            "of a recovery. To read what is here: first let an empty node take the place of this one; then repeat this with `--force` on "
-            "a machine that cannot reach the others"
+            f"{', '.join(living)} answers: the cluster has continued without writes that only "
+            "this directory has, and would stop if it learned of a recovery. To read this "
+            "directory, first replace this node with an empty one, then repeat this command "
+            "with `--force` on a machine that cannot reach the others"
         )
     if living and plan.is_apart:
         fail(
-            f"{', '.join(living)} answers. If it has its data, this node is not needed: recover there if no majority is left. If it "
-            "runs on an empty directory (`sos status` there), stop it, then repeat this; `--force` if that is no node of SOS"
+            f"{', '.join(living)} answers. If it has its data, this node is not needed: "
+            "recover there if no majority is left. If it runs on an empty directory (see "
+            "`sos status` there), stop it and repeat this command. Use `--force` if it is "
+            "not an SOS node"
         )
     if living:
         fail(
-            f"{', '.join(living)} answers, and would stay behind. If it has its data, start this node, and it goes on with the "
-            "others; if it runs on an empty or damaged directory (`sos status` there), stop it, then repeat this; `--force` if that is "
-            "no node of SOS"
+            f"{', '.join(living)} answers, and would stay behind. If it has its data, start "
+            "this node instead, and it continues with the others. If it runs on an empty or "
+            "damaged directory (see `sos status` there), stop it and repeat this command. "
+            "Use `--force` if it is not an SOS node"
         )
-    if unsure := [who for who, what in heard.items() if what.result() is _Heard.NO_SIGN]:
+    if unsure := [who for who, what in probes.items() if what.result() is _Probe.UNREACHABLE]:
         click.echo(
-            f"no sign from {', '.join(unsure)}: that is a machine that is off, but also one behind a firewall, or a process that has "
-            "been paused for long. Be sure that it does not go on with its data"
+            f"no sign from {', '.join(unsure)}: the machine may be off, but it may also be "
+            "behind a firewall or run a process that has long been paused. Make sure that it "
+            "cannot resume with its data"
         )
 
 
-def _knock(address: str) -> _Heard:
+def _probe(address: str) -> _Probe:
     """Connect, half-close, and wait for the peer to close.
 
     The kernel also accepts connections for a suspended process, but only a running one closes them.
@@ -144,17 +157,17 @@ def _knock(address: str) -> _Heard:
     try:
         connection = socket.create_connection((place.host, place.port), timeout=PEER_CONNECT_S_MAX)
     except TimeoutError:
-        return _Heard.NO_SIGN
+        return _Probe.UNREACHABLE
     except OSError:
-        return _Heard.NOBODY
+        return _Probe.REFUSED
     with connection, suppress(OSError):  # A reset also counts as a response.
         connection.settimeout(PEER_DEAD_S)
         connection.shutdown(socket.SHUT_WR)
         try:
             connection.recv(1)
         except TimeoutError:
-            return _Heard.SILENCE
-    return _Heard.ANSWER
+            return _Probe.HUNG
+    return _Probe.RUNNING
 
 
 def _picture(survey: Survey, plan: Plan) -> list[str]:
@@ -168,36 +181,41 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
     if salvage is not None:
         lines += [f"found damaged: {salvage.damage}", f"what is left: {salvage.use.value}"]
     if plan.is_apart:
-        lines.append("this node was not admitted yet: the directory of any member may have more")
+        lines.append("this node was not admitted yet: any member's directory may have newer data")
     losses = []
     if plan.may_lose:
         losses.append(
-            f"MAY BE LOST: what was acknowledged by {survey.members.majority} members that are all left out. This "
-            f"directory has the log up to entry {last}; of objects above 16 KiB it has those copies that were on it."
+            f"MAY BE LOST: writes acknowledged by {survey.members.majority} members that are "
+            f"all left out. This directory has the log up to entry {last}. Of objects above "
+            "16 KiB, it has only the replicas that were stored on it."
         )
     if survey.lacks_after is not None:
         losses.append(
-            f"MAY BE LOST: what was acknowledged after entry {survey.lacks_after}, the last one here that can be used, unless another "
-            "survivor has it"
+            f"MAY BE LOST: what was acknowledged after entry {survey.lacks_after}, the last "
+            "usable entry here, unless another survivor has it"
         )
     if salvage is not None and salvage.bodies_lost:
         losses.append(
-            f"LOST: the bytes of {salvage.bodies_lost} small objects or parts. They stay in listings, a GET is an error, and "
-            "`sos scrub` names them. If another member has a sound catalog, recover there instead; a damaged one may "
-            "still have these: copy its catalog/*/data.mdb here, and name that with --bodies-from"
+            f"LOST: the bytes of {salvage.bodies_lost} small objects or parts. They stay in "
+            "listings, a GET fails, and `sos scrub` names them. If another member has an "
+            "intact catalog, recover there instead. A damaged catalog may still have these "
+            "bytes: copy its catalog/*/data.mdb here and pass it with --bodies-from"
         )
     if salvage is not None and not salvage.adds_up:
         losses.append(
-            "MAY BE LOST: a change of an access key, a policy or a lock, for the records that are left do not add up: look at them"
+            "MAY BE LOST: a change of an access key, a policy or a lock, because the "
+            "remaining records do not match the catalog checksum: review them"
         )
     if plan.blobs_left_out:
         losses.append(
-            f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts up to entry {last}, and so of all copies of them: this "
-            "directory knows no survivor that has them. Keep the disks of those that are left out"
+            f"MAY BE LOST: the bytes of {plan.blobs_left_out} objects or parts up to entry "
+            f"{last}, and of objects copied from them: this directory knows no survivor with "
+            "a replica. Keep the disks of the members that are left out"
         )
     if plan.may_lose or survey.lacks_after is not None:
         losses.append(
-            "What is lost may be the revocation of a key, a policy or a lock, too: look at them once it serves (`sos key list`)"
+            "The lost writes may include the revocation of a key, a policy or a lock: review "
+            "these once the cluster serves again (`sos key list`)"
         )
     sound = "nothing that was acknowledged is lost, if all of these directories are sound"
     if plan.blobs_left_out is None:
@@ -211,28 +229,32 @@ def next_steps(survey: Survey, plan: Plan) -> list[str]:
     joined = [m.name for m in survey.members.members if m.node not in plan.survivors.nodes]
     if plan.is_done and joined:
         return [
-            f"{node} has long been in epoch {count_of(plan.survivors.epoch)}, and {', '.join(joined)} joined since: start all; "
-            "if too few of them are left, repeat this without --epoch"
+            f"{node} has long been in epoch {count_of(plan.survivors.epoch)}, and "
+            f"{', '.join(joined)} joined since: start all members; if too few of them are "
+            "left, repeat this without --epoch"
         ]
     others = [member.node for member in plan.survivors.members if member.node != node]
     epoch = count_of(plan.survivors.epoch)
     lines = [f"{node} {'is already' if plan.is_done else 'goes on'} in epoch {epoch}"]
     if others:
         lines += [
-            f"run on each of {', '.join(others)} that is not yet, stopped, before any of them is started:",
+            f"run this on each of {', '.join(others)} that has not been recovered yet, before "
+            "you start any survivor:",
             f"    sos recover DIR --only {plan.others} --epoch {epoch}",
-            "then start all of them: they elect a leader once all are there",
+            "then start all of them: they elect a leader once all are running",
         ]
     if not plan.lost:
         return lines
     if plan.is_apart:
         return [
             *lines,
-            "never start one of those that were left out with its old directory: this node was no member, so they do not end "
-            "when they hear of this, and a majority of them would be a second cluster. Start new nodes empty, with `--join`",
+            "never start a left-out member with its old directory: this node was not a "
+            "member, so they would not stop on learning of this recovery, and a majority of "
+            "them would form a second cluster. Start new nodes empty, with `--join`",
         ]
     return [
         *lines,
-        "never start one of those that were left out with its old directory (it ends once it hears of this, and not "
-        "before): `sos rejoin DIR` makes it an empty node, which is let in again by itself; `sos member add` waits for that",
+        "never start a left-out member with its old directory: it would run until it learns "
+        "of this recovery. `sos rejoin DIR` makes it an empty node, which is readmitted "
+        "automatically; `sos member add` waits for that",
     ]

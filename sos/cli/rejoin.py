@@ -25,12 +25,20 @@ from sos.raft.members import Member, MemberList
 
 @click.command()
 @click.argument("directory", metavar="DIR", type=DIRECTORY)
-@click.option("--moved", is_flag=True, help="the directory was moved; nothing newer ever ran")
-@click.option("--name", type=TRIMMED, help="of its node, if its identity file is damaged")
 @click.option(
-    "--force", is_flag=True, help="also if the others may be no majority that can heal it"
+    "--moved",
+    is_flag=True,
+    help="Keep all data: the directory was moved or copied, and is the latest state of its node.",
 )
-@click.option("--yes", is_flag=True, help="do not ask")
+@click.option(
+    "--name", type=TRIMMED, help="The node's name. Needed only if its identity file is damaged."
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Reset the node even if the other members may lack the majority needed to rebuild it.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool) -> None:
     """Rebuild a stopped node from its peers, or accept a moved directory.
 
@@ -43,13 +51,15 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     """
     if moved:
         question = (
-            f"Did no node ever run on a newer state of {directory} than this one? If one did, writes that were "
-            "acknowledged may be lost"
+            f"Is {directory} the latest state of this node? It is if the node has not run "
+            "since the directory was moved or copied. With an older copy, acknowledged "
+            "writes may be lost"
         )
     else:
         question = (
-            f"Make {directory} an empty member? What it has is put into {directory}/quarantine, blobs stay, and a "
-            "majority of the other members, which has to run, heals it"
+            f"Make {directory} an empty member? Its log and catalog move to "
+            f"{directory}/quarantine, and its blobs stay. It then rebuilds from the other "
+            "members, of which a majority must be running"
         )
     disk, clock = OwnersDisk(), SystemClock()
     # Fail before prompting if the node runs or the directory is unusable.
@@ -62,7 +72,7 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     # Reading the list cleans up the directory as a start does.
     with closing(lock_stopped(disk, directory)):
         members = member_list(disk, directory, clock)
-    said = rejoin_empty(
+    outcome = rejoin_empty(
         disk,
         directory,
         ids=SystemIds(),
@@ -72,7 +82,7 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
         is_served=lambda name: members is not None and _is_served(members, name),
         is_forced=force,
     )
-    click.echo(said)
+    click.echo(outcome)
 
 
 def _is_served(members: MemberList, name: str) -> bool:
@@ -98,12 +108,12 @@ def _serves(member: Member) -> bool:
     node, s3 = parse_address(member.address), parse_address(member.s3_address)
     host, timeout_s = reached_at(s3, node.host).host, READ_BARRIER_S_MAX + 2.0
     # The certificate is not verified: the probe sends no secret and reads only the status.
-    trusting = ssl.create_default_context()
-    trusting.check_hostname = False
-    trusting.verify_mode = ssl.CERT_NONE
+    unverified = ssl.create_default_context()
+    unverified.check_hostname = False
+    unverified.verify_mode = ssl.CERT_NONE
     for connection in (
         http.client.HTTPConnection(host, s3.port, timeout=timeout_s),
-        http.client.HTTPSConnection(host, s3.port, timeout=timeout_s, context=trusting),
+        http.client.HTTPSConnection(host, s3.port, timeout=timeout_s, context=unverified),
     ):
         try:
             connection.request("HEAD", "/sos-rejoin-asks")

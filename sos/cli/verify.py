@@ -15,12 +15,15 @@ from sos.tools.verify.directory import NotVerifiable, verify_directory
 from sos.tools.verify.findings import Finding, Progress
 
 _MIB = 1024 * 1024
-_ADVICE = "delete nothing, and start the node: it mends from the others, or says what to do; then `sos scrub --now`"
+_ADVICE = (
+    "delete nothing, and start the node: it repairs itself from its peers or prints the next "
+    "step; then run `sos scrub --now`"
+)
 
 
 @click.command(short_help="Check the directory of a stopped node.")
 @click.argument("directory", type=UserPath(path_type=Path))
-@click.option("--json", "as_json", is_flag=True, help="one JSON object")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 def verify(directory: Path, as_json: bool) -> None:
     """Check every record and blob in the DIRECTORY of a stopped node, without changing it.
 
@@ -38,7 +41,7 @@ def verify(directory: Path, as_json: bool) -> None:
                     console.print(finding.line(), soft_wrap=True, markup=False, highlight=False)
 
             def on_progress(progress: Progress) -> None:
-                line.show(_at(progress))
+                line.show(_describe(progress))
 
             report = verify_directory(directory, on_progress=on_progress, on_finding=on_finding)
     except NotVerifiable as error:
@@ -77,7 +80,7 @@ def verify(directory: Path, as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _at(progress: Progress) -> str:
+def _describe(progress: Progress) -> str:
     if progress.unit == "bytes":
         done, total = progress.done // _MIB, progress.total // _MIB
         return f"{progress.part}: {done} of {total} MiB"

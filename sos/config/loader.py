@@ -43,7 +43,8 @@ _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
 # Kubernetes sets these for every Service in the namespace, here for one named sos-s3:
-# SOS_S3_SERVICE_HOST, SOS_S3_SERVICE_PORT[_NAME], SOS_S3_PORT_9000_TCP[_ADDR], SOS_S3_PORT=tcp://...
+# SOS_S3_SERVICE_HOST, SOS_S3_SERVICE_PORT[_NAME], SOS_S3_PORT_9000_TCP[_ADDR] and
+# SOS_S3_PORT=tcp://...
 _SERVICE_VARIABLE: Final = re.compile(
     r"\w+_(SERVICE_(HOST|PORT(_\w+)?)=|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?="
     r"|PORT=(tcp|udp|sctp)://)"

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from sos.host.disk import Disk, FileIdentity
+from sos.host.disk_interface import Disk, FileIdentity
 
 _TEMPORARY_SUFFIX: Final = ".tmp"
 

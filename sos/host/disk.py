@@ -11,149 +11,34 @@ import errno
 import fcntl
 import os
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Final, Protocol, TypeVar, runtime_checkable
+from contextlib import closing, contextmanager, suppress
+from typing import Final, TypeVar
 
 from sos.base.errors import (
-    DISK_FAULT_ERRNOS,
-    EXIT_DISK,
-    DiskFull,
-    FatalStop,
-    StartRefused,
     is_shortage,
 )
+from sos.host.disk_interface import Disk as Disk  # moved
+from sos.host.disk_interface import File as File  # moved
+from sos.host.disk_interface import FileIdentity as FileIdentity  # moved
+from sos.host.disk_interface import Lock as Lock  # moved
+from sos.host.io_errors import as_disk_full
+from sos.host.io_errors import is_disk_fault as is_disk_fault  # moved
+from sos.host.io_errors import is_no_space as is_no_space  # moved
+from sos.host.io_errors import lock_is_held as lock_is_held  # moved
+from sos.host.io_errors import misplaced as misplaced  # moved
+from sos.host.io_errors import only_lacked_room as only_lacked_room  # moved
+from sos.host.io_errors import start_refusal as start_refusal  # moved
+from sos.host.io_errors import sync_failed as sync_failed  # moved
+from sos.host.io_errors import telling_full as telling_full  # moved
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
-_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _ZEROS_BYTES: Final = 1 << 20
+_SCARCE_INODES: Final = 4096
+_INODE_BYTES: Final = 1 << 20  # A reserve of 512 MiB thus also reserves 512 inodes.
 
 _Bytes = bytes | bytearray | memoryview
 _Target = TypeVar("_Target")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FileIdentity:
-    """Distinguishes a file from its copies. ``birth_ns`` is 0 if the birth time is unknown."""
-
-    inode: int
-    birth_ns: int
-
-    def matches(self, other: FileIdentity) -> bool:
-        """Whether both describe the same file.
-
-        Birth times count only if both are known, because another C library or seccomp profile may
-        hide them.
-        """
-        is_birth_known = self.birth_ns != 0 and other.birth_ns != 0
-        return self.inode == other.inode and (not is_birth_known or self.birth_ns == other.birth_ns)
-
-
-class File(Protocol):
-    """An open file. It has no position, so every access gives an offset."""
-
-    def pwrite(self, data: _Bytes, offset: int) -> None:
-        """Write all of ``data``. Raises: DiskFull (possibly after a partial write), OSError."""
-        ...
-
-    def pread(self, count: int, offset: int) -> bytes:
-        """Read ``count`` bytes, or fewer at the end of the file. Raises: OSError."""
-        ...
-
-    def fsync(self) -> None:
-        """Make the content and metadata durable. Raises: FatalStop."""
-        ...
-
-    def fdatasync(self) -> None:
-        """Make the content, and the metadata needed to read it, durable. Raises: FatalStop."""
-        ...
-
-    def fallocate(self, offset: int, count: int) -> None:
-        """Reserve space. The file grows if needed, and new space reads as zeros.
-
-        Raises: DiskFull.
-        """
-        ...
-
-    def truncate(self, size_bytes: int) -> None: ...
-
-    def size(self) -> int: ...
-
-    def drop_cache(self) -> None:
-        """Evict clean pages from the page cache, so that the next read reaches the disk."""
-        ...
-
-    def identity(self) -> FileIdentity: ...
-
-    def close(self) -> None:
-        """Close the file without syncing it. A second call does nothing."""
-        ...
-
-
-class Lock(Protocol):
-    """An exclusive lock that is released by ``close`` or when the process dies."""
-
-    def close(self) -> None: ...
-
-
-@runtime_checkable
-class Disk(Protocol):
-    """A file system. A change of a name is durable only after its directory is synced."""
-
-    def create(self, path: str) -> File:
-        """Create a file that only its owner can access. Raises: FileExistsError, DiskFull."""
-        ...
-
-    def open(self, path: str, *, writable: bool = False) -> File:
-        """Raises: FileNotFoundError."""
-        ...
-
-    def rename(self, old: str, new: str) -> None:
-        """Rename a file atomically, replacing any file at ``new``."""
-        ...
-
-    def unlink(self, path: str) -> None: ...
-
-    def mkdir(self, path: str) -> None: ...
-
-    def rmdir(self, path: str) -> None: ...
-
-    def fsync_directory(self, path: str) -> None:
-        """Make the names in ``path`` durable. Raises: FatalStop."""
-        ...
-
-    def syncing_directory(self, path: str) -> AbstractContextManager[None]:
-        """Sync a directory at the end of the block. Use this if other threads also sync it.
-
-        The directory is opened before the block, so the sync also fails if a concurrent one did.
-        Linux reports that error only to descriptors that were open at the time (fsync(2)).
-        """
-        ...
-
-    def listing(self, path: str) -> list[str]:
-        """The names in ``path``, sorted."""
-        ...
-
-    def exists(self, path: str) -> bool:
-        """Whether ``path`` exists.
-
-        The result is also False if the inode is corrupt or access is denied. Open or list the path
-        to distinguish those cases. Raises: OSError for a resource shortage.
-        """
-        ...
-
-    def is_directory(self, path: str) -> bool: ...
-
-    def size(self, path: str) -> int: ...
-
-    def lock(self, path: str) -> Lock:
-        """Lock ``path`` against other processes, creating it if needed.
-
-        Raises: StartRefused if another process holds the lock.
-        """
-        ...
 
 
 def preallocate(descriptor: int, offset: int, count: int) -> None:
@@ -198,7 +83,7 @@ class SystemFile:
         try:
             write_all(os.pwrite, self._fd, data, offset)
         except OSError as error:
-            raise _told_apart(error, self._path) from error
+            raise as_disk_full(error, self._path) from error
 
     def pread(self, count: int, offset: int) -> bytes:
         try:
@@ -255,7 +140,7 @@ class SystemFile:
         try:
             preallocate(self._fd, offset, count)
         except OSError as error:
-            raise _told_apart(error, self._path) from error
+            raise as_disk_full(error, self._path) from error
 
     def truncate(self, size_bytes: int) -> None:
         os.ftruncate(self._fd, size_bytes)
@@ -309,6 +194,16 @@ def name_exists(path: str | os.PathLike[str]) -> bool:
     return True
 
 
+def free_bytes(path: str | os.PathLike[str]) -> int:
+    """The free space on the disk of ``path``, reduced if inodes are scarce. Raises: OSError."""
+    space = os.statvfs(path)
+    free = space.f_bavail * space.f_frsize
+    # File systems without an inode limit report 0 in total or -1 free.
+    if space.f_files and 0 <= space.f_favail < _SCARCE_INODES:
+        return min(free, space.f_favail * _INODE_BYTES)
+    return free
+
+
 class DirectoryMark:
     """Detects that a path leads to a different directory than before, as after a mount."""
 
@@ -351,7 +246,7 @@ class SystemDisk(SystemLooks):
         try:
             return self._file(os.open(path, flags, FILE_MODE), path)
         except OSError as error:
-            raise _told_apart(error, path) from error
+            raise as_disk_full(error, path) from error
 
     def open(self, path: str, *, writable: bool = False) -> SystemFile:
         flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC
@@ -374,19 +269,19 @@ class SystemDisk(SystemLooks):
         try:
             os.rename(old, new)
         except OSError as error:
-            raise _told_apart(error, new) from error
+            raise as_disk_full(error, new) from error
 
     def unlink(self, path: str) -> None:
         try:
             os.unlink(path)
         except OSError as error:  # On a copy-on-write file system, unlinking needs space.
-            raise _told_apart(error, path) from error
+            raise as_disk_full(error, path) from error
 
     def mkdir(self, path: str) -> None:
         try:
             os.mkdir(path, DIRECTORY_MODE)
         except OSError as error:
-            raise _told_apart(error, path) from error
+            raise as_disk_full(error, path) from error
 
     def rmdir(self, path: str) -> None:
         os.rmdir(path)
@@ -449,91 +344,6 @@ def give_all_to_owner(path: str) -> None:
     for directory, _, files in os.walk(path):
         for name in (directory, *(os.path.join(directory, file) for file in files)):
             _give_to_owner(name)
-
-
-def sync_failed(path: str, error: OSError) -> FatalStop:
-    """The fatal error for a failed sync."""
-    return FatalStop(f"sync of {path} failed: {error.strerror}", exit_code=EXIT_DISK)
-
-
-def is_no_space(error: BaseException | None) -> bool:
-    """Whether ``error`` reports a full disk or an exceeded quota."""
-    return isinstance(error, OSError) and error.errno in _NO_SPACE
-
-
-def only_lacked_room(error: BaseException) -> bool:
-    """Whether ``error`` is a ``DiskFull``, or a stop that one caused.
-
-    A sync can also fail with ENOSPC, but it never raises ``DiskFull``.
-    """
-    while (
-        isinstance(error, FatalStop | StartRefused)
-        and error.exit_code == EXIT_DISK
-        and error.__cause__
-    ):
-        error = error.__cause__
-    # Exclude a DiskFull during cleanup after another error, which may have been a failed sync.
-    return isinstance(error, DiskFull) and (error.__cause__ or error).__context__ is None
-
-
-@contextmanager
-def telling_full(path: str | os.PathLike[str]) -> Iterator[None]:
-    """Convert ENOSPC and EDQUOT to ``DiskFull`` for writes to ``path`` that bypass ``Disk``.
-
-    Never use this around a sync.
-    """
-    try:
-        yield
-    except OSError as error:
-        if isinstance(error, DiskFull) or not is_no_space(error):
-            raise
-        raise _told_apart(error, os.fspath(path)) from error
-
-
-def is_disk_fault(error: BaseException | None) -> bool:
-    """Whether ``error`` means that the disk or its file system is broken."""
-    return isinstance(error, OSError) and error.errno in DISK_FAULT_ERRNOS
-
-
-def start_refusal(path: str, error: OSError) -> StartRefused | None:
-    """The startup error for data directory ``path`` if its disk is full or failing, else None."""
-    if is_no_space(error):
-        told = "no space is left on its disk; free some, then start again: nothing is lost"
-    elif is_disk_fault(error):
-        told = "its disk fails with I/O errors (see `dmesg`); mend or replace it, then start again"
-    else:
-        return None
-    return StartRefused(f"--data {path}: {told}", exit_code=EXIT_DISK)
-
-
-def misplaced(error: BaseException) -> StartRefused | None:
-    """The startup error if ``error`` met a file in place of a directory, or the reverse.
-
-    Such an error comes from a manual change, not from a disk fault or a bug.
-    """
-    met = error.__cause__ if isinstance(error, FatalStop) else error
-    if not isinstance(met, IsADirectoryError | NotADirectoryError) or met.filename is None:
-        return None
-    named = Path(os.path.realpath(met.filename2 or met.filename))
-    path = next(one for one in (named, *named.parents) if os.path.lexists(one))
-    what = "a directory, where a file" if os.path.isdir(path) else "a file, where a directory"
-    return StartRefused(f"{path} is {what} belongs: move it away, and put back what was there")
-
-
-def lock_is_held(path: str) -> StartRefused:
-    """The startup error for a lock file that another process holds."""
-    directory = os.path.dirname(path)
-    return StartRefused(
-        f"data directory {directory} is in use by another process: stop that one first, "
-        "or choose another --data"
-    )
-
-
-def _told_apart(error: OSError, path: str) -> OSError:
-    """Return ``DiskFull`` if ``error`` reports a lack of space, else ``error`` itself."""
-    if error.errno in _NO_SPACE:
-        return DiskFull(error.errno, f"no space: {error.strerror}", path)
-    return error
 
 
 # Python 3.11's os.stat has no birth time on Linux, so statx(2) is called through ctypes.

@@ -17,13 +17,14 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.config.model import Config
-from sos.host.disk import is_no_space, preallocate
-from sos.host.disk_sizes import disk_sizes, free_bytes
+from sos.host.disk import free_bytes, preallocate
+from sos.host.disk_sizes import disk_sizes
+from sos.host.io_errors import is_no_space
 
 SCRUB_NAME: Final = "scrub"  # The scrub's state file in blobs/. Removing it starts a new pass.
 _NOTE_NAME: Final = "disk-errors"
 _VERSION: Final = 1
-_OPENED: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
+_STARTUP_PATHS: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
 
 
 def note_disk_error(config: Config, now_ms: int) -> None:
@@ -34,8 +35,8 @@ def note_disk_error(config: Config, now_ms: int) -> None:
     """
     note = _path(config)
     with suppress(OSError):
-        is_shut_out = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
-        if is_shut_out or _lacks_room(note.parent, disk_sizes(config).floor):
+        is_inaccessible = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
+        if is_inaccessible or _lacks_space(note.parent, disk_sizes(config).floor):
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
         note.with_name(SCRUB_NAME).unlink(missing_ok=True)
@@ -50,10 +51,11 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
     times_ms = _read(note)
     if len(times_ms) > 1 and (left_s := _left_s(config, times_ms[-1], now_ms)):
         raise StartRefused(
-            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, copy the directory, and run "
-            "`sos rejoin DIR --moved` (start with an empty one only among three or more members, and "
-            "only if other members have the data, as `sos scrub --now` there tells); "
-            f"to try this one again, wait {ceil(left_s / 60)} min or remove {note}",
+            f"the disk of {config.node.data} failed twice in a row (see `dmesg`): replace it, "
+            "copy the directory, and run `sos rejoin DIR --moved`. Start with an empty "
+            "directory only in a cluster of three or more, and only if other members have "
+            "the data (check with `sos scrub --now` there). To retry this disk, wait "
+            f"{ceil(left_s / 60)} min or remove {note}",
             exit_code=EXIT_DISK,
         )
 
@@ -67,18 +69,18 @@ def has_room_again(config: Config) -> bool:
     data = Path(config.node.data)
     try:
         (data / "identity").lstat()
-        return not _lacks_room(data, disk_sizes(config).floor)
+        return not _lacks_space(data, disk_sizes(config).floor)
     except OSError as error:
         return not isinstance(error, FileNotFoundError)
 
 
 def shut_out_of(data: Path, mode: int) -> Path | None:
     """A path needed at startup that fails ``os.access(path, mode)``, if any. Raises: OSError."""
-    paths = (path for pattern in _OPENED for path in data.glob(pattern))
+    paths = (path for pattern in _STARTUP_PATHS for path in data.glob(pattern))
     return next((path for path in paths if not os.access(path, mode)), None)
 
 
-def _lacks_room(directory: Path, size_bytes: int) -> bool:
+def _lacks_space(directory: Path, size_bytes: int) -> bool:
     """Test by allocating the space, because statvfs does not show quotas. Raises: OSError."""
     if free_bytes(directory) < size_bytes:
         return True

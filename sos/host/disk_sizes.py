@@ -13,11 +13,10 @@ from sos.base.limits import (
     MIB,
 )
 from sos.config.model import Config, TestConfig
+from sos.host.disk import free_bytes as free_bytes  # moved
 
 _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.
-_SCARCE_INODES: Final = 4096
-_INODE_BYTES: Final = 1 * MIB  # A reserve of 512 MiB thus also reserves 512 inodes.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,16 +32,6 @@ class DiskSizes:
     segment: int
     journal_kept_min: int
     journal_kept_max: int
-
-
-def free_bytes(path: str | os.PathLike[str]) -> int:
-    """The free space on the disk of ``path``, reduced if inodes are scarce. Raises: OSError."""
-    space = os.statvfs(path)
-    free = space.f_bavail * space.f_frsize
-    # File systems without an inode limit report 0 in total or -1 free.
-    if space.f_files and 0 <= space.f_favail < _SCARCE_INODES:
-        return min(free, space.f_favail * _INODE_BYTES)
-    return free
 
 
 def disk_sizes(config: Config) -> DiskSizes:

@@ -1,4 +1,4 @@
-"""Finds and reads the files that a person names in a flag, a variable or the config file."""
+"""Finds and reads the files that a user names in a flag, a variable or the config file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses the local address that a listener binds, and waits until a node's own name has one."""
+"""Opens listening sockets, and waits until a node's own host name resolves to this machine."""
 
 from __future__ import annotations
 
@@ -8,13 +8,17 @@ import itertools
 import signal
 import socket
 import time
+from contextlib import ExitStack
 from types import FrameType
 from typing import Any, Final
 
+from sos.base.errors import StartRefused
+from sos.base.limits import LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.net.address import Address
 
-_LOOKUP_INTERVAL_S: Final = 0.5
+LOOKUP_INTERVAL_S: Final = 0.5  # Between DNS lookups while a node waits for its own name.
+_BIND_RETRY_S: Final = 0.05
 _LOOKUPS_PER_LOG_LINE: Final = 60
 _NOT_LOCAL: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
@@ -68,7 +72,7 @@ def wait_for_own_name(address: Address) -> None:
             if attempt % _LOOKUPS_PER_LOG_LINE == 0:
                 advice = "waiting for DNS; if the name is wrong, correct --seeds or --listen"
                 log.warning("node.name.waiting", host=address.host, why=reason, do=advice)
-            time.sleep(_LOOKUP_INTERVAL_S)
+            time.sleep(LOOKUP_INTERVAL_S)
             if (reason := _why_not_local(address)) is None:
                 return
     finally:
@@ -94,3 +98,50 @@ def _is_ip(host: str) -> bool:
 
 def _exit(number: int, frame: FrameType | None) -> None:
     raise SystemExit(0)
+
+
+def open_listener(
+    address: Address, *, purpose: str, flag: str, patience_s: float = 0.0
+) -> socket.socket:
+    """Open an exclusive listening socket. Raises: StartRefused that names ``flag``.
+
+    ``patience_s`` is how long to wait for a port that is in use. SO_REUSEPORT is not set, because
+    two programs could then share the port unnoticed, each receiving half of the clients.
+    """
+    try:
+        resolved = resolve(address)
+    except socket.gaierror as error:
+        raise StartRefused(
+            f"{flag} {address}: the host is not known here: {error.strerror}"
+        ) from error
+    family, local = resolved[0]
+    try:
+        with ExitStack() as on_failure:
+            listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            # Allow binding while old connections are in TIME_WAIT.
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            _bind(listener, local, patience_s)
+            listener.listen(LISTEN_BACKLOG)
+            on_failure.pop_all()
+    except OSError as error:
+        raise StartRefused(
+            f"cannot listen on {address} for {purpose}: {error.strerror}; "
+            f"stop what uses it or choose another with {flag}"
+        ) from error
+    if len(resolved) > 1:
+        unused = [other[0] for _, other in resolved[1:]]
+        log.info("listener.bound", flag=flag, host=address.host, ip=local[0], unused=unused)
+    return listener
+
+
+def _bind(listener: socket.socket, address: object, patience_s: float) -> None:
+    end = time.monotonic() + patience_s
+    while True:
+        try:
+            listener.bind(address)  # type: ignore[arg-type]
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE or time.monotonic() >= end:
+                raise
+            time.sleep(_BIND_RETRY_S)
+        else:
+            return

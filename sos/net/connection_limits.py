@@ -22,15 +22,17 @@ def places(most: int, *, share: int) -> int:
     return max(min(most, descriptors_max() // share), 1)
 
 
-def giving_way(strangers: Collection[T], host_of: Callable[[T], str], *, most: int) -> list[T]:
+def giving_way(
+    unauthenticated: Collection[T], host_of: Callable[[T], str], *, most: int
+) -> list[T]:
     """Choose connections to evict so that ``most`` remain. The input is ordered oldest first.
 
     Each eviction takes the oldest connection of the host that has the most. If age alone decided, a
     flood would evict every member before it could authenticate.
     """
-    if len(strangers) <= most:
+    if len(unauthenticated) <= most:
         return []
     by_host: dict[str, list[T]] = {}
-    for one in strangers:
+    for one in unauthenticated:
         by_host.setdefault(host_of(one), []).append(one)
-    return [max(by_host.values(), key=len).pop(0) for _ in range(len(strangers) - most)]
+    return [max(by_host.values(), key=len).pop(0) for _ in range(len(unauthenticated) - most)]

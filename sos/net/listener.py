@@ -17,7 +17,7 @@ from sos.base.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
 _PAUSE_S: Final = 0.1
-_SHORT_OF: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
+_SHORTAGE_ERRNOS: Final = frozenset({*SHORTAGE_ERRNOS, errno.ENOBUFS})
 
 
 class Listener:
@@ -42,7 +42,7 @@ class Listener:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: dict[asyncio.Task[None], socket.socket] = {}
         self._pause: asyncio.TimerHandle | None = None
-        self._is_short = False
+        self._is_exhausted = False
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -70,11 +70,11 @@ class Listener:
             except (BlockingIOError, InterruptedError):
                 return
             except OSError as error:
-                if error.errno in _SHORT_OF:
+                if error.errno in _SHORTAGE_ERRNOS:
                     self._wait_for_descriptors(error)
                     return
                 continue  # The client has disconnected already.
-            self._is_short = False
+            self._is_exhausted = False
             sock.setblocking(False)
             task = self._loop.create_task(self._adopt(sock))
             self._tasks[task] = sock
@@ -88,8 +88,8 @@ class Listener:
     def _wait_for_descriptors(self, error: OSError) -> None:
         """Pause until descriptors may be free again. New clients wait in the listen backlog."""
         assert self._loop is not None
-        if not self._is_short:
-            self._is_short = True
+        if not self._is_exhausted:
+            self._is_exhausted = True
             log.error(f"{self._name}.accept.paused", why=str(error))
         self._loop.remove_reader(self._socket)
         self._pause = self._loop.call_later(_PAUSE_S, self._resume)
@@ -97,3 +97,15 @@ class Listener:
     def _resume(self) -> None:
         if self._loop is not None:
             self._loop.add_reader(self._socket, self._accept)
+
+
+async def adopt(connected: socket.socket, protocol: asyncio.BaseProtocol) -> None:
+    """Hand a connected socket, inbound or outbound, to the loop, which then owns it.
+
+    ``create_connection(sock=...)`` is unsafe here, because uvloop takes ownership of the socket
+    object only after ``connection_made``. If the first write fails, uvloop closes the descriptor.
+    The object later closes the same number again, when it may belong to another file.
+
+    Raises: OSError.
+    """
+    await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, connected)

@@ -48,7 +48,7 @@ class Resolver:
             try:
                 threading.Thread(target=self._look_up, args=(loop, answer), daemon=True).start()
             except (RuntimeError, MemoryError):
-                answer.set_exception(OSError(f"no thread can be had to look up {self._host}"))
+                answer.set_exception(OSError(f"no thread is available to look up {self._host}"))
         answer = self._running
         await asyncio.wait((answer,), timeout=_FRESH_S if self._known else None)
         found = answer.result() if answer.done() else self._known

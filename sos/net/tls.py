@@ -18,7 +18,7 @@ from sos.base.telemetry import log
 from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
 
-_LOOK_S: Final = 2.0  # The interval between checks of the files, which cost two stat calls.
+_POLL_S: Final = 2.0  # The interval between checks of the files, which cost two stat calls.
 _RENEW_WITHIN: Final = timedelta(days=14)
 
 # The file stamps of the certificate and the key. A missing file has None.
@@ -91,7 +91,7 @@ class Certificate:
         """Poll the files until cancelled."""
         while True:
             self._reload()
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
 
     def _reload(self) -> None:
         """Load the files if they have changed and are valid."""
@@ -120,17 +120,18 @@ class CertificateWarnings:
         self._paths = (certificate_path, key_path)
         self._clock = clock
         self._stamp: _Stamps | None = None  # Identifies the last valid pair.
-        self._trouble: str | None = None
+        self._error: str | None = None
         self._validity: tuple[datetime, datetime] | None = None
-        self._look()
+        self._check()
 
     def warnings(self) -> list[str]:
         """Return at most one warning."""
-        if self._clock.monotonic() - self._looked_at >= _LOOK_S:
-            self._look()
-        if self._trouble is not None:
+        if self._clock.monotonic() - self._checked_at >= _POLL_S:
+            self._check()
+        if self._error is not None:
             return [
-                f"{self._trouble}; mend these files: until then no gateway that is started again serves, and this node does not start"
+                f"{self._error}; fix these files: until then, a restarted gateway cannot "
+                "serve and this node cannot start"
             ]
         if self._validity is None:
             return []
@@ -140,19 +141,19 @@ class CertificateWarnings:
         if left > min(_RENEW_WITHIN, (end - begin) / 10):
             return []
         ends = "ends" if left > timedelta() else "ended"
-        return [f"the certificate {self._paths[0]} {ends} at {end:%F %T}Z: put a new one there"]
+        return [f"the certificate {self._paths[0]} {ends} at {end:%F %T}Z: replace it"]
 
-    def _look(self) -> None:
-        self._looked_at, stamp = self._clock.monotonic(), _stamps(self._paths)
-        if stamp == self._stamp and self._trouble is None:
+    def _check(self) -> None:
+        self._checked_at, stamp = self._clock.monotonic(), _stamps(self._paths)
+        if stamp == self._stamp and self._error is None:
             return
         try:
             tls_context(*self._paths)
             self._validity = validity(clean_pem(read_file(self._paths[0])))
         except (StartRefused, ValueError) as error:
-            self._trouble = str(error)
+            self._error = str(error)
         else:
-            self._stamp, self._trouble = stamp, None
+            self._stamp, self._error = stamp, None
 
 
 def _stamps(paths: tuple[str, str]) -> _Stamps:

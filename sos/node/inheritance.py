@@ -17,7 +17,7 @@ import msgspec
 
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
-from sos.host.process.parent_death import die_with_parent
+from sos.host.process.child import die_with_parent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

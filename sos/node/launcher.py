@@ -7,30 +7,26 @@ the starting thread exits.
 
 from __future__ import annotations
 
-import errno
 import os
 import secrets
 import socket
 import subprocess
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Final, Protocol
 
 from sos.base.errors import StartRefused
-from sos.base.limits import LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.cluster.bootstrap.identity import PARTS
-from sos.config.loader import Address, Config
-from sos.host.disk import start_refusal
+from sos.config.model import SETTINGS, Config
+from sos.host.io_errors import start_refusal
+from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
-from sos.host.shared_memory import new_memory
-from sos.net.binding import reachable_wildcard, resolve, wait_for_own_name
+from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.node.inheritance import prepare
 
-_LAST_SELF_S: Final = 5.0
-_BIND_AGAIN_S: Final = 0.05
+_PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 _PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
 _GATEWAY_PORTS: Final = ("s3", "blob")
@@ -38,7 +34,7 @@ _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
 # The names that `ps` shows.
 _PROCESS_NAMES: Final = {_CORE_MODULE: "sos.core", _GATEWAY_MODULE: "sos.gateway"}
-_SECRET_ENV: Final = ("SOS_ROOT_ACCESS_KEY", "SOS_ROOT_SECRET_KEY", "SOS_CLUSTER_KEY")
+_SECRET_ENV: Final = tuple(setting.variable for setting in SETTINGS if setting.option.is_secret)
 
 
 class Launcher(Protocol):
@@ -94,7 +90,7 @@ class SystemLauncher:
                 wait_for_own_name(address)
         # After a kill, an old gateway holds its ports until its last disk call returns. A service
         # manager may restart the node sooner than that.
-        patience_s = _LAST_SELF_S if os.path.exists(config.node.data) else 0.0
+        patience_s = _PORT_RELEASE_S if os.path.exists(config.node.data) else 0.0
         try:
             for role, address, purpose in (
                 ("s3", config.s3.listen, "S3"),
@@ -117,7 +113,7 @@ class SystemLauncher:
 
     def start_gateway(self, number: int) -> Process:
         if self._siblings is None and self._config.node.gateways > 1:
-            self._siblings = new_memory(self._config.node.gateways)
+            self._siblings = new_memory_file("sos-siblings")
         return self._start(_GATEWAY_MODULE, number, _GATEWAY_PORTS, self._siblings)
 
     def refuse_clients(self) -> None:
@@ -159,62 +155,16 @@ class SystemLauncher:
             return start(module, memory, descriptors, output)
 
 
-def open_listener(
-    address: Address, *, purpose: str, flag: str, patience_s: float = 0.0
-) -> socket.socket:
-    """Open an exclusive listening socket. Raises: StartRefused that names ``flag``.
-
-    ``patience_s`` is how long to wait for a port that is in use. SO_REUSEPORT is not set, because
-    two programs could then share the port unnoticed, each receiving half of the clients.
-    """
-    try:
-        resolved = resolve(address)
-    except socket.gaierror as error:
-        raise StartRefused(
-            f"{flag} {address}: the host is not known here: {error.strerror}"
-        ) from error
-    family, local = resolved[0]
-    try:
-        with ExitStack() as on_failure:
-            listener = on_failure.enter_context(socket.socket(family, socket.SOCK_STREAM))
-            # Allow binding while old connections are in TIME_WAIT.
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            _bind(listener, local, patience_s)
-            listener.listen(LISTEN_BACKLOG)
-            on_failure.pop_all()
-    except OSError as error:
-        raise StartRefused(
-            f"cannot listen on {address} for {purpose}: {error.strerror}; "
-            f"stop what uses it or choose another with {flag}"
-        ) from error
-    if len(resolved) > 1:
-        unused = [other[0] for _, other in resolved[1:]]
-        log.info("listener.bound", flag=flag, host=address.host, ip=local[0], unused=unused)
-    return listener
-
-
 def _check_reachable(config: Config, listener: socket.socket) -> None:
     """Raise StartRefused if a node with peers is bound to loopback only through /etc/hosts."""
     node = config.node
     is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
     if is_by_name and (node.join or len(node.seeds) > 1):
         raise StartRefused(
-            f"{node.listen.host} is {_OWN_NAME_IP} here, which no other machine reaches: correct /etc/hosts, or give "
-            f"this machine's address with --listen IP:{node.listen.port}"
+            f"{node.listen.host} is {_OWN_NAME_IP} here, which no other machine reaches: "
+            "correct /etc/hosts, or give this machine's address with --listen "
+            f"IP:{node.listen.port}"
         )
-
-
-def _bind(listener: socket.socket, address: object, patience_s: float) -> None:
-    end = time.monotonic() + patience_s
-    while True:
-        try:
-            listener.bind(address)  # type: ignore[arg-type]
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE or time.monotonic() >= end:
-                raise
-            time.sleep(_BIND_AGAIN_S)
-        else:
-            return
 
 
 def _open_private(path: str, flags: int) -> int:
@@ -235,7 +185,8 @@ def prepare_directory(path: str) -> bool:
         raise start_refusal(path, error) or unusable from error
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartRefused(
-            f"--data {path}: its file system is read-only: Linux mounts it so after an error of its disk (see `dmesg`)"
+            f"--data {path}: its file system is read-only; Linux may have remounted it after "
+            "a disk error (see `dmesg`)"
         )
     if os.statvfs(path).f_blocks == 0:
         raise StartRefused(
@@ -248,7 +199,8 @@ def prepare_directory(path: str) -> bool:
         # The reserve covers one file system, and quarantine moves a damaged part by renaming it.
         if os.path.islink(part) or _is_mount_point(part):
             raise StartRefused(
-                f"{part} is a link or a mount point: a data directory lies on one file system; put all of it there"
+                f"{part} is a link or a mount point: a data directory must be on one file "
+                "system; move the content into the directory itself"
             )
     return is_new
 

@@ -437,7 +437,7 @@ def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
 
     assert (plan.others, len(plan.lost)) == (f"{survey.node}=10.0.0.1:7000", 3)
     assert any("MAY BE LOST" in line for line in _picture(survey, plan))
-    assert "they do not end" in next_steps(survey, plan)[-1]
+    assert "they would not stop" in next_steps(survey, plan)[-1]
     _check_starts(tmp_path, APPLIED)
     assert run_only([own])[1].is_done
 

@@ -114,7 +114,7 @@ def test_who_has_what_a_majority_forgot_ends_and_keeps_it(tmp_path: Path, starts
         assert "may have the only copy" in refused.stderr
         refused = run_sos("recover", str(first.data), "--only", first.name, "--yes")
         assert refused.returncode == 1
-        assert "first let an empty node take the place" in refused.stderr
+        assert "first replace this node with an empty one" in refused.stderr
         assert "writes that a majority forgot" in run_sos("verify", str(first.data)).stdout
         for number in range(4):
             assert run_sos("rejoin", str(first.data), "--yes", "--force").returncode == 0

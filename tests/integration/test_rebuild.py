@@ -154,7 +154,7 @@ def _refuses_damage(cluster: Cluster, node: TestNode) -> None:
     assert node.process.wait(timeout=20) == EXIT_DAMAGE
     node.process = None
     assert not (node.data / "quarantine").exists()
-    assert "`sos recover DIR --only NAME` says what that is" in node.log_tail(1)
+    assert "`sos recover DIR --only NAME` to see what is left" in node.log_tail(1)
 
 
 def _has_recovered(node: TestNode) -> bool:

@@ -358,7 +358,7 @@ def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -
 
         os.kill(before["gateway-0"], signal.SIGKILL)
 
-        until(lambda: "no gateway can be started" in node.log_path.read_text(), "it says so", 10.0)
+        until(lambda: "cannot start a gateway" in node.log_path.read_text(), "it says so", 10.0)
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
         make_bucket(node)
         assert node.children()["core"] == before["core"]

@@ -85,7 +85,7 @@ def test_new_files_are_served_and_nothing_is_dropped(
         )
         assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
         assert client.request("GET", "/bucket/k").body == b"x"
-        until(lambda: "mend these files" in str(node.status()), "a person is told", 15)
+        until(lambda: "fix these files" in str(node.status()), "a person is told", 15)
 
         put(served, one)
         until(

@@ -8,11 +8,29 @@ module must therefore import nothing slow.
 
 from __future__ import annotations
 
+import ctypes
 import os
 import runpy
+import signal
 import sys
+from typing import Final
 
-from sos.host.process.parent_death import die_with_parent
+_PR_SET_PDEATHSIG: Final = 1
+_EXIT_ORPHAN: Final = 71  # The parent is gone, so no process reads this code.
+
+
+def die_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when ``parent``, which started it, exits.
+
+    The signal fires when the *thread* that started this process exits, so supervisors start
+    children only from their main thread. If the parent has died already, this process exits at
+    once.
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
+        raise OSError(ctypes.get_errno(), "prctl(PR_SET_PDEATHSIG) failed")
+    if os.getppid() != parent:
+        raise SystemExit(_EXIT_ORPHAN)
 
 
 def child_command(module: str, *arguments: str) -> list[str]:

@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from sos.host.process.parent_death import die_with_parent
+from sos.host.process.child import die_with_parent
 
 _PR_SET_NAME: Final = 15
 _EXIT_BUG: Final = 1  # Python's exit code for an uncaught exception.

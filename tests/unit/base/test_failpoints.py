@@ -34,7 +34,7 @@ def test_inert_without_the_test_flag() -> None:
     assert failpoints.reached() == frozenset()
 
 
-def test_every_point_stands_in_the_code() -> None:
+def test_every_failpoint_appears_in_the_source() -> None:
     """A test that armed a name which the code never hits would inject no fault."""
     source = Path(failpoints.__file__).parents[1]
     code = "".join(path.read_text() for path in source.rglob("*.py"))
@@ -50,7 +50,7 @@ def test_every_point_is_reached_by_a_test() -> None:
     assert [file for file in points.REACHED_BY if not (TESTS / file).exists()] == []
 
 
-def test_what_acted_is_told(tmp_path: Path) -> None:
+def test_triggered_failpoint_is_recorded(tmp_path: Path) -> None:
     """Crash tests need proof that a failpoint acted, not only that it was armed and passed."""
     record = tmp_path / "acted"
     with points.recorded(record):
@@ -67,7 +67,7 @@ def test_what_acted_is_told(tmp_path: Path) -> None:
     assert points.missing_of(journal, record) == {"vote.after_save", "vote.before_save"}
 
 
-def test_hits_count_only_while_the_gate_is_there(tmp_path: Path) -> None:
+def test_hits_count_only_while_the_gate_file_exists(tmp_path: Path) -> None:
     """Creating the gate file arms a running node, and removing it disarms the node."""
     gate = tmp_path / "gate"
     failpoints.arm(f"{POINT}=eio:2@{gate}", test_mode=True)
@@ -141,14 +141,14 @@ def test_kill_ends_the_process_at_once() -> None:
 
 def test_pause_waits_until_its_file_is_removed(tmp_path: Path) -> None:
     """A test can hold a node between two side effects."""
-    told = tmp_path / "told"
-    failpoints.arm(f"{POINT}=pause:{told}", test_mode=True)
+    marker = tmp_path / "paused"
+    failpoints.arm(f"{POINT}=pause:{marker}", test_mode=True)
     thread = threading.Thread(target=failpoints.hit, args=(POINT,))
 
     thread.start()
-    while not told.exists():
+    while not marker.exists():
         assert thread.is_alive()
-    told.unlink()
+    marker.unlink()
     thread.join(10)
 
     assert not thread.is_alive()

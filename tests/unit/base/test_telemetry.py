@@ -32,7 +32,7 @@ def test_log_lines_are_json_with_common_fields() -> None:
     assert document["count"] == 3
 
 
-def test_lines_that_come_by_the_thousand_leave_together_and_in_order() -> None:
+def test_buffered_lines_are_written_together_and_in_order() -> None:
     """Request lines are written in batches, and later lines never overtake them."""
     stream = io.StringIO()
     log = Log(stream=stream)
@@ -53,7 +53,7 @@ def test_lines_that_come_by_the_thousand_leave_together_and_in_order() -> None:
     assert lines[2]["event"] == "disk.low"
 
 
-def test_what_strangers_cause_is_logged_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
+def test_repeated_warning_is_logged_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
     """A flood of bad connections must fill neither the disk with lines nor memory with kinds."""
     clock = ManualClock()
     seldom = Seldom(clock)
@@ -68,7 +68,7 @@ def test_what_strangers_cause_is_logged_once_a_minute(capsys: pytest.CaptureFixt
     assert remotes == ["10.0.0.9", "10.0.0.8", "10.0.0.9"]
 
 
-def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture[str]) -> None:
+def test_many_distinct_kinds_do_not_flood_the_log(capsys: pytest.CaptureFixture[str]) -> None:
     """A kind may contain text that a remote client chose."""
     clock = ManualClock()
     seldom = Seldom(clock)
@@ -83,7 +83,7 @@ def test_who_makes_up_kinds_does_not_flood_the_log(capsys: pytest.CaptureFixture
     assert len(capsys.readouterr().err.splitlines()) == 1
 
 
-def test_a_log_that_nobody_reads_stops_nothing() -> None:
+def test_closed_log_stream_raises_no_error() -> None:
     """A closed stderr must not stop a node."""
     stream = io.StringIO()
     stream.close()

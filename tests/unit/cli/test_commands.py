@@ -65,7 +65,7 @@ main()
 
 
 @pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.loader"])
-def test_ctrl_c_while_modules_load_is_no_traceback(module: str) -> None:
+def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
     """An early Ctrl-C prints nothing and exits with 130, as a later one does."""
     done = subprocess.run(
         [sys.executable, "-c", _INTERRUPTED_IMPORT, module],
@@ -199,7 +199,7 @@ def test_a_command_without_its_subcommand_shows_its_help(arguments: list[str]) -
     assert len(done.stderr.splitlines()) > 5
 
 
-def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> None:
+def test_damage_and_epoch_errors_name_the_next_step(tmp_path: Path) -> None:
     """Each message names the next step, and a directory that is not a node's stays untouched."""
     _assert_one_line(_sos(["rejoin", str(tmp_path), "--yes"]), "no data directory of a node")
     _assert_one_line(_sos(["recover", str(tmp_path), "--only", "n1"]), "no data directory of a")
@@ -209,7 +209,7 @@ def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> Non
     (node / "lock").touch()
     asked = _sos(["rejoin", str(node)])
     assert (asked.returncode, asked.stderr.count("\n")) == (2, 1)
-    assert "nobody answers here, so nothing was changed: --yes" in asked.stderr
+    assert "no input to confirm with, so nothing was changed: --yes" in asked.stderr
     assert [path.name for path in tmp_path.rglob("*")] == ["node", "lock"]
     (tmp_path / "root-keys").write_bytes(b"\xff=\n")
     _assert_one_line(_sos(["key", "list", "--data", str(tmp_path)]), "names no SOS_ROOT_SECRET_KEY")
@@ -219,11 +219,11 @@ def test_what_is_damaged_or_stayed_behind_says_what_helps(tmp_path: Path) -> Non
         assert "sos rejoin" in Refusal(code=code).text
 
 
-def test_nothing_is_to_be_deleted_before_a_node_that_heals_is_back() -> None:
+def test_scrub_mentions_rebuilding_nodes_before_advising_deletion() -> None:
     """A rebuilding node is briefly not a member, and its replicas are not counted then."""
     row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
     (problem,) = _problems([row], "r")
-    assert "went down while it healed" in problem.partition("delete them")[0]
+    assert "went down while it was rebuilding" in problem.partition("delete them")[0]
 
 
 def test_status_of_an_unformed_node_says_once_that_it_waits(
@@ -238,7 +238,7 @@ def test_status_of_an_unformed_node_says_once_that_it_waits(
     ]
 
 
-def test_status_of_a_damaged_node_does_not_speak_of_formation(
+def test_status_of_a_damaged_node_does_not_mention_formation(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """The cluster is formed, and only this node is out of service."""
@@ -249,7 +249,7 @@ def test_status_of_a_damaged_node_does_not_speak_of_formation(
     ]
 
 
-def test_status_tells_of_a_resync_that_runs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_shows_a_running_resync(capsys: pytest.CaptureFixture[str]) -> None:
     """`sos status` shows the progress, rate and remaining time of a resync."""
     now = {"blobs_done": 3, "blobs_total": 8, "bytes_done": 3 << 20, "bytes_total": 8 << 20}
     row = {
@@ -266,11 +266,11 @@ def test_status_tells_of_a_resync_that_runs(capsys: pytest.CaptureFixture[str]) 
     }
     body = {"cluster_id": "c", "node": "n1@1", "leader": "n1@1", "term": 1, "ready": True}
     show({**body, "commit_index": 7, "applied_index": 7, "members": [row]})
-    told = "n3 gets blobs: 3 of 8, 3.0 of 8.0 MiB, 2.5 MiB/s, about 2 s left"
-    assert told in capsys.readouterr().out.splitlines()
+    expected = "n3 gets blobs: 3 of 8, 3.0 of 8.0 MiB, 2.5 MiB/s, about 2 s left"
+    assert expected in capsys.readouterr().out.splitlines()
 
 
-def test_a_small_terminal_shows_first_what_is_worst() -> None:
+def test_small_terminal_shows_the_worst_problem_first() -> None:
     """On 80 columns, `sos status --watch` wraps no address and puts advice above the table."""
     row = {
         "reachable": False,
@@ -304,12 +304,12 @@ def test_a_small_terminal_shows_first_what_is_worst() -> None:
     console.print(render({**body, "members": rows, "quorum_impossible": ["n2"]}, is_narrow=True))
 
     lines = console.export_text().splitlines()
-    told = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
-    assert told < next(at for at, line in enumerate(lines) if "[fd00::1]:3210" in line)
+    advice = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
+    assert advice < next(at for at, line in enumerate(lines) if "[fd00::1]:3210" in line)
     assert "version 1.0: n1; version 1.1: n2" in lines
 
 
-def test_status_shows_no_word_of_python(capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_never_prints_none(capsys: pytest.CaptureFixture[str]) -> None:
     """An unknown leader or an unreachable member must not be shown as Python's None."""
     row = {
         "name": "n2",
@@ -440,7 +440,7 @@ def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.Mo
         _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
 
 
-def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
+def test_scrub_reports_a_member_that_left_with_a_damaged_catalog(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """That member is in no list until it is readmitted, but the command must still report it."""
@@ -453,7 +453,7 @@ def test_a_scrub_misses_the_member_whose_catalog_it_found_damaged(
     assert problem.startswith("n2: not scrubbed")
 
 
-def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
+def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The new incarnation scrubs an empty directory, which proves nothing about the old one."""
@@ -465,7 +465,7 @@ def test_an_empty_successor_does_not_stand_for_a_member_that_was_not_read(
     assert problem.startswith("n2: not scrubbed")
 
 
-def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scrub_ignores_a_long_replaced_incarnation(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that lost its disk first reports the founding member list."""
     monkeypatch.setattr("sos.cli.scrub._ASK_S", 0.0)
     begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
@@ -473,7 +473,7 @@ def test_a_scrub_does_not_miss_an_incarnation_of_long_ago(monkeypatch: pytest.Mo
     assert _followed([{"nodes": [row]} for row in (begun, first, done)]) == [done]
 
 
-def test_a_scrub_does_not_miss_a_member_that_a_person_removed(
+def test_scrub_excuses_a_removed_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A removed member is excused, but not by the removal of another incarnation of its name."""
@@ -500,7 +500,7 @@ def test_a_live_line_leaves_the_cursor_visible(monkeypatch: pytest.MonkeyPatch) 
     assert shown.rfind("\x1b[?25h") >= shown.rfind("\x1b[?25l")
 
 
-def test_progress_names_who_is_waited_for_and_why() -> None:
+def test_progress_names_the_waiting_node_and_the_reason() -> None:
     """`sos demo` shows which node it waits for, and the last message of a dead node."""
     waits = _body(cluster_id=None, waiting=["waiting for n2 at a:1: no answer yet"])
     cases = [

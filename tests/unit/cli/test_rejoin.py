@@ -14,7 +14,7 @@ def _member(name: str, listener: socket.socket) -> Member:
     return Member(node=f"{name}@{1:016x}", address="127.0.0.1:1", s3_address=s3_address)
 
 
-def test_a_member_that_stands_still_is_not_waited_for() -> None:
+def test_hung_member_is_not_waited_for() -> None:
     """A hung member delays neither the result nor Ctrl-C."""
     with (
         socket.create_server(("127.0.0.1", 0)) as still,

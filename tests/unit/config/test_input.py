@@ -11,9 +11,9 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from sos.cli.commands import sos
+from sos.cli.demo_examples import show_endpoints
 from sos.cli.doctor import _settings
 from sos.cli.options import admin_option
-from sos.cli.paste import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import file_system_type

@@ -31,7 +31,7 @@ def _problems(environment: dict[str, str] | None = None, **flags: str) -> tuple[
     return caught.value.problems
 
 
-def test_weaker_sources_give_way(tmp_path: Path) -> None:
+def test_flags_override_variables_and_the_file(tmp_path: Path) -> None:
     """Flags override variables, which override the TOML file, which overrides the defaults."""
     file = tmp_path / "sos.toml"
     file.write_text(
@@ -138,7 +138,7 @@ def test_a_setting_that_is_wrong_is_not_called_missing() -> None:
         {"join": "h1:7000,h2:7000", "listen": "h4:7000"},
     ],
 )
-def test_what_is_printed_is_a_config_file(tmp_path: Path, flags: dict[str, str]) -> None:
+def test_config_check_output_loads_back(tmp_path: Path, flags: dict[str, str]) -> None:
     """The output of `sos config check` loads back to the same configuration."""
     environment = {"SOS_CLUSTER_KEY": KEY}
     config = _load(environment, **flags)
@@ -197,7 +197,7 @@ def test_bad_settings_say_what_is_wrong(flags: dict[str, str], expected: str) ->
 @pytest.mark.parametrize(
     ("flag", "expected"), [("seeds", "the list is empty"), ("region", "a region has")]
 )
-def test_an_empty_value_is_no_default(flag: str, expected: str) -> None:
+def test_empty_value_does_not_select_the_default(flag: str, expected: str) -> None:
     """`--seeds "$UNSET"` must not form a cluster of one, and a region must not be empty."""
     with pytest.raises(ConfigProblems, match=expected):
         load({"data": "/tmp/x", "name": "n1", flag: ""}, environment={}, cores=2)
@@ -258,7 +258,7 @@ def _encrypted_key(directory: Path) -> Path:
     return path
 
 
-def test_a_usable_certificate_is_taken(tmp_path: Path) -> None:
+def test_valid_certificate_is_accepted(tmp_path: Path) -> None:
     """A valid certificate and key are accepted."""
     certificate, key = make_certificate(tmp_path)
     config = _load(s3_tls_cert=str(certificate), s3_tls_key=str(key))

@@ -64,7 +64,7 @@ def test_a_process_lives_until_its_last_thread_has_ended() -> None:
         until(lambda: not is_alive(process.pid), "all threads have ended", 20)
 
 
-def test_run_by_hand_it_says_so() -> None:
+def test_running_without_a_supervisor_prints_an_error() -> None:
     """Without a supervisor, the module prints one line and exits with a nonzero code."""
     done = subprocess.run(
         [sys.executable, "-m", "sos.host.process.child"],
@@ -76,7 +76,7 @@ def test_run_by_hand_it_says_so() -> None:
     assert (done.returncode, done.stderr) == (2, "this module is started by `sos serve`\n")
 
 
-def test_a_child_of_somebody_else_does_not_run() -> None:
+def test_orphaned_child_does_not_run() -> None:
     """If its parent has died already, the child exits before it imports anything."""
     done = subprocess.run(
         [sys.executable, "-m", "sos.host.process.child", "1", "no_such_module"],

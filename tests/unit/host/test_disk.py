@@ -114,7 +114,7 @@ def test_a_copy_has_another_identity_and_a_moved_file_the_same(place: Place) -> 
     assert disk.open(f"{root}/c").identity() == own
 
 
-def test_lock_keeps_a_second_one_out(place: Place) -> None:
+def test_lock_is_exclusive(place: Place) -> None:
     """Two processes never use the same data directory."""
     disk, root = place
     lock = disk.lock(f"{root}/lock")
@@ -154,7 +154,7 @@ def test_files_are_private(tmp_path: Path) -> None:
     assert stat.S_IMODE(os.stat(tmp_path / "d").st_mode) == 0o700
 
 
-def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
+def test_no_space_raises_disk_full() -> None:
     """A full disk raises DiskFull. The real disk is tested with /dev/full."""
     file = SystemDisk().open("/dev/full", writable=True)
 
@@ -162,9 +162,7 @@ def test_no_space_is_told_apart_and_short_writes_are_finished() -> None:
         file.pwrite(b"x", 0)
 
 
-def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_short_writes_are_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Short writes are continued until all data is written."""
     pwrite = os.pwrite
     monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, data[:3], offset))
@@ -176,7 +174,7 @@ def test_a_write_that_the_kernel_takes_in_pieces_is_whole(
     assert (tmp_path / "a").read_bytes() == bytes(2) + b"0123456789"
 
 
-def test_an_error_of_the_disk_is_no_shortage(tmp_path: Path) -> None:
+def test_disk_error_is_not_a_shortage(tmp_path: Path) -> None:
     """P19: a disk error is its own cause, so walking the chain of causes must not loop forever."""
     with pytest.raises(FileNotFoundError) as raised:
         SystemDisk().create(str(tmp_path / "absent" / "a"))
@@ -318,7 +316,7 @@ def test_a_shared_directory_is_open_before_its_names_change(
     assert synced == [moved.stat().st_ino]
 
 
-def test_a_name_that_there_is_no_memory_to_look_at_is_not_absent(
+def test_enomem_on_stat_does_not_mean_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a start would consider its vote, identity or catalog lost, and reset the node."""
@@ -349,7 +347,7 @@ def test_a_failed_close_does_not_hide_a_failed_sync(
 
 
 @pytest.mark.parametrize("call", ["open", "pwrite", "fsync", "rename"])
-def test_no_space_at_a_sync_is_no_lack_of_room(
+def test_enospc_from_a_sync_is_not_a_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     """P19: a node restarts automatically after a full disk, but never after a failed sync."""
@@ -369,7 +367,7 @@ def test_no_space_at_a_sync_is_no_lack_of_room(
         assert only_lacked_room(stop) == (call != "fsync")
 
 
-def test_a_lack_of_room_does_not_hide_a_failed_sync() -> None:
+def test_full_disk_does_not_hide_a_failed_sync() -> None:
     """P19: on a copy-on-write file system, the cleanup after a failed sync may find no space."""
     full = DiskFull(errno.ENOSPC, "unlink")
     full.__context__ = FatalStop("sync", exit_code=EXIT_DISK)

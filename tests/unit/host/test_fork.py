@@ -21,7 +21,8 @@ signal.signal(signal.SIGTERM, lambda *_: None)
 atexit.register(lambda: print("the parent's exit handler"))
 kept, closed = socket.socket(), socket.socket()
 def start(name):
-    return fork_main(name, str(kept.fileno()), name=name, descriptors=[kept.fileno()], output=None, without=["SECRET"])
+    return fork_main(name, str(kept.fileno()), name=name, descriptors=[kept.fileno()],
+                     output=None, without=["SECRET"])
 try:
     {}
 finally:
@@ -41,12 +42,13 @@ def _run(tmp_path: Path, module: str, body: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
 
 
-def test_it_has_what_it_was_given_and_no_more(tmp_path: Path) -> None:
+def test_child_inherits_only_what_it_was_given(tmp_path: Path) -> None:
     """The child must neither keep other sockets open nor have secrets in its environment."""
     module = """
 import json, os, signal, sys
 def main():
-    descriptors = [int(fd) for fd in os.listdir("/proc/self/fd") if os.path.exists(f"/proc/self/fd/{fd}")]
+    descriptors = [int(fd) for fd in os.listdir("/proc/self/fd")
+                   if os.path.exists(f"/proc/self/fd/{fd}")]
     print(json.dumps({
         "arguments": sys.argv,
         "descriptors": sorted(descriptors),
@@ -58,8 +60,8 @@ def main():
     }))
 """
     parent = _run(tmp_path, module, "print(kept.fileno(), start('copied').wait())")
-    told, _ = parent.communicate(timeout=20)
-    first, second, *last = told.splitlines()
+    output, _ = parent.communicate(timeout=20)
+    first, second, *last = output.splitlines()
     seen = json.loads(first)
     kept, code = map(int, second.split())
     assert (code, last) == (0, _END)
@@ -83,22 +85,22 @@ def main():
         ("os.kill(os.getpid(), 15)", -15),
     ],
 )
-def test_its_end_is_its_own(tmp_path: Path, ending: str, code: int) -> None:
+def test_child_exit_skips_the_parents_cleanup(tmp_path: Path, ending: str, code: int) -> None:
     """The parent's ``finally`` blocks run only in the parent. The demo's removes the data."""
     module = f"import os, sys\nsys.stderr = open(os.devnull, 'w')\ndef main():\n    {ending}\n"
     parent = _run(tmp_path, module, "print(start('copied').wait())")
-    told, _ = parent.communicate(timeout=20)
-    assert told.splitlines() == [str(code), *_END]
+    output, _ = parent.communicate(timeout=20)
+    assert output.splitlines() == [str(code), *_END]
 
 
-def test_exit_handlers_run_where_they_were_made(tmp_path: Path) -> None:
+def test_exit_handlers_run_in_the_process_that_registered_them(tmp_path: Path) -> None:
     """An exit handler flushes the last log lines."""
     module = "import atexit\ndef main():\n    atexit.register(lambda: print('its own'))\n"
-    told, _ = _run(tmp_path, module, "start('copied').wait()").communicate(timeout=20)
-    assert told.splitlines() == ["its own", *_END]
+    output, _ = _run(tmp_path, module, "start('copied').wait()").communicate(timeout=20)
+    assert output.splitlines() == ["its own", *_END]
 
 
-def test_it_dies_with_its_parent(tmp_path: Path) -> None:
+def test_forked_child_dies_with_its_parent(tmp_path: Path) -> None:
     """No child outlives its parent, however the parent dies."""
     module = (
         "import os, signal\ndef main():\n    print(os.getpid(), flush=True)\n    signal.pause()\n"
@@ -115,8 +117,8 @@ def test_it_dies_with_its_parent(tmp_path: Path) -> None:
         time.sleep(0.01)
 
 
-def test_not_beside_other_threads(tmp_path: Path) -> None:
+def test_fork_is_refused_while_other_threads_run(tmp_path: Path) -> None:
     """Locks held by other threads would stay locked in the child."""
     body = "threading.Thread(target=signal.pause, daemon=True).start(); print(can_fork())"
-    told, _ = _run(tmp_path, "", body).communicate(timeout=20)
-    assert told.splitlines() == ["False", *_END]
+    output, _ = _run(tmp_path, "", body).communicate(timeout=20)
+    assert output.splitlines() == ["False", *_END]

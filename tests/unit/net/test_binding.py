@@ -9,7 +9,8 @@ import pytest
 from sos.base.errors import StartRefused
 from sos.config.loader import Address, load
 from sos.net import binding
-from sos.node.launcher import SystemLauncher, open_listener
+from sos.net.binding import open_listener
+from sos.node.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports
 
 FOREIGN_IP = "192.0.2.1"  # TEST-NET-1: only bound, never dialed
@@ -39,7 +40,7 @@ def launcher(data, **flags):
 
 
 def test_node_waits_until_its_name_is_an_address_of_this_machine(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(binding, "_LOOKUP_INTERVAL_S", 0)
+    monkeypatch.setattr(binding, "LOOKUP_INTERVAL_S", 0)
     answer(monkeypatch, [], [], [FOREIGN_IP], ["127.0.0.1"])
     node, port = launcher(tmp_path)
     node.open()

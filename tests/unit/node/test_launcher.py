@@ -11,12 +11,13 @@ import pytest
 
 from sos.base.errors import StartRefused
 from sos.config.loader import Address, load
-from sos.node.launcher import SystemLauncher, open_listener
+from sos.net.binding import open_listener
+from sos.node.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports
 from tests.support.faults.capabilities import needs
 
 
-def test_a_port_that_the_last_self_still_holds_is_waited_for() -> None:
+def test_port_held_by_the_previous_process_is_waited_for() -> None:
     """Otherwise a node that is restarted right after a kill would fail on its own old port."""
     last_self = socket.create_server(("127.0.0.1", 0))
     address = Address(host="127.0.0.1", port=last_self.getsockname()[1])
@@ -36,7 +37,7 @@ def _resolve(monkeypatch: pytest.MonkeyPatch, ip: str) -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="no IPv6")
-def test_a_name_may_have_only_an_address_of_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ipv6_only_name_can_be_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     """Peers can dial such a name, so the node must be able to bind it."""
     _resolve(monkeypatch, "::")
     with open_listener(Address(host="six", port=0), purpose="S3", flag="--s3") as listener:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import shlex
 import shutil
 import sys
+import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 
 from rich.console import Console
 
-from sos.cli.presign import presign
-from sos.config.loader import Address, Config
+from sos.config.model import Config
+from sos.net.address import Address
 
 
 def show_endpoints(
@@ -26,7 +31,7 @@ def show_endpoints(
         for line in lines:
             console.print(line, markup=False)
 
-    console.print("\n[bold]S3 endpoints[/bold] (any of them; all answer the same)")
+    console.print("\n[bold]S3 endpoints[/bold] (all serve the same data)")
     sos = _own_command()
     say(
         *(
@@ -56,12 +61,12 @@ def show_endpoints(
         "print(s3.generate_presigned_url('get_object',"
         " Params={'Bucket': 'demo2', 'Key': 'hello.txt'}))",
     )
-    console.print("\n[bold]curl[/bold] (presigned, good for a day)")
-    keys = _Keys(access_key, secret_key, region)
+    console.print("\n[bold]curl[/bold] (presigned, valid for one day)")
+    presigned = partial(presign, access_key=access_key, secret_key=secret_key, region=region)
     say(
-        f"curl -X PUT '{keys.presigned('PUT', first, '/demo3')}'",
-        f"curl -X PUT -d 'hello, world' '{keys.presigned('PUT', first, '/demo3/hello.txt')}'",
-        f"curl '{keys.presigned('GET', first, '/demo3/hello.txt')}'",
+        f"curl -X PUT '{presigned('PUT', first, '/demo3')}'",
+        f"curl -X PUT -d 'hello, world' '{presigned('PUT', first, '/demo3/hello.txt')}'",
+        f"curl '{presigned('GET', first, '/demo3/hello.txt')}'",
     )
     console.print("\nCtrl-C stops all.")
 
@@ -76,18 +81,36 @@ def _own_command() -> str:
     return shlex.quote(str(own.relative_to(here) if own.is_relative_to(here) else own))
 
 
-class _Keys:
-    def __init__(self, access_key: str, secret_key: str, region: str) -> None:
-        self._access_key = access_key
-        self._secret_key = secret_key
-        self._region = region
-
-    def presigned(self, method: str, address: Address, path: str) -> str:
-        return presign(
-            method,
-            address,
-            path,
-            access_key=self._access_key,
-            secret_key=self._secret_key,
-            region=self._region,
-        )
+def presign(
+    method: str,
+    address: Address,
+    path: str,
+    *,
+    access_key: str,
+    secret_key: str,
+    region: str,
+    expires_s: int = 86400,
+    query: tuple[tuple[str, str], ...] = (),
+) -> str:
+    """A SigV4 presigned URL, valid for ``expires_s`` seconds. ``path`` is percent-encoded."""
+    now = time.gmtime()
+    stamp, date = time.strftime("%Y%m%dT%H%M%SZ", now), time.strftime("%Y%m%d", now)
+    scope = f"{date}/{region}/s3/aws4_request"
+    parameters = {
+        "X-Amz-Algorithm": "AWS4-HMAC-SHA256",
+        "X-Amz-Credential": f"{access_key}/{scope}",
+        "X-Amz-Date": stamp,
+        "X-Amz-Expires": str(expires_s),
+        "X-Amz-SignedHeaders": "host",
+        **dict(query),
+    }
+    rows = sorted(parameters.items())
+    canonical_query = "&".join(f"{name}={quote(value, safe='')}" for name, value in rows)
+    canonical = f"{method}\n{path}\n{canonical_query}\nhost:{address}\n\nhost\nUNSIGNED-PAYLOAD"
+    digest = hashlib.sha256(canonical.encode()).hexdigest()
+    key = f"AWS4{secret_key}".encode()
+    for step in (date, region, "s3", "aws4_request"):
+        key = hmac.digest(key, step.encode(), "sha256")
+    to_sign = f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{digest}"
+    signature = hmac.new(key, to_sign.encode(), hashlib.sha256).hexdigest()
+    return f"http://{address}{path}?{canonical_query}&X-Amz-Signature={signature}"

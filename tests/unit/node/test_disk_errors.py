@@ -47,7 +47,9 @@ def test_errors_count_below_the_reserve_too(
         _end_twice_and_start(config)
 
 
-def test_the_empty_place_of_a_directory_is_no_room(config: Config, tmp_path: Path) -> None:
+def test_missing_or_empty_directory_does_not_count_as_free_space(
+    config: Config, tmp_path: Path
+) -> None:
     """P1: if the full disk is unmounted, the node must not form a new cluster on the mount
     point.
     """
@@ -72,20 +74,20 @@ def test_a_copy_on_a_new_disk_starts_at_once(
     check_disk_errors(load({"data": str(copy), "name": "n1"}, environment={}, cores=2), 3000)
 
 
-def test_a_full_disk_is_no_bad_one(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_is_not_a_disk_fault(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node starts as soon as space is free."""
     _leave_free(monkeypatch, 0)
     _end_twice_and_start(config)
 
 
-def test_a_quota_is_no_bad_disk(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quota_is_not_a_disk_fault(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     """`df` does not show a quota. The node starts as soon as the quota is raised."""
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.EDQUOT))
     _end_twice_and_start(config)
     assert list(Path(config.node.data, "blobs").iterdir()) == []
 
 
-def test_a_file_of_another_user_is_no_bad_disk(
+def test_inaccessible_file_is_not_a_disk_fault(
     config: Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node starts right after `chown`. Root can read any file, so os.access is replaced."""

@@ -1,0 +1,36 @@
+"""Operator advice that the messages of several packages share. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+# For a node that has lost its durable Raft state and does not rebuild automatically.
+LOST_DIRECTORY_ADVICE: Final = (
+    "the only member of a cluster has no peer to rebuild from: restore the missing files, or "
+    "run `sos recover DIR --only NAME` to see what is left and continue with it"
+)
+REJOIN_ADVICE: Final = (
+    "a member of a cluster rebuilds from its peers when it is started with its --seeds, or "
+    f"after `sos rejoin DIR`; {LOST_DIRECTORY_ADVICE}"
+)
+
+# Shown before an operator gives up blobs of which no member has an intact replica.
+OTHER_COPIES_ADVICE: Final = (
+    "a former member may still have them: start any node that went down while it was "
+    "rebuilding; on a node that was removed or left out by `sos recover`, run "
+    "`sos rejoin DIR`, start it, and run `sos member add`"
+)
+
+# For a node that holds acknowledged writes which a majority has lost.
+KEEP_ADVICE: Final = (
+    "keep this directory, it may have the only copy of acknowledged writes. What to do: "
+    'docs/operations.md, "Disks that were put back"'
+)
+
+# `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
+NO_WRITES_WORDS: Final = "takes writes, and has completed none"
+
+
+def without_advice(why: str) -> str:
+    """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
+    return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")

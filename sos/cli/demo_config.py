@@ -1,0 +1,102 @@
+"""The configuration of the nodes of `sos demo`."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import secrets
+import socket
+from dataclasses import dataclass
+from typing import Final
+
+from sos.base.errors import StartRefused
+from sos.config.loader import Config, load
+
+STATE_FILE: Final = "demo.json"
+_NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.
+# The variables that demo nodes inherit. The demo chooses directories, names and ports itself.
+_PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "SOS_FAILPOINTS")
+
+
+def demo_configs(count: int, directory: str, s3_port: int, admin_port: int) -> list[Config]:
+    """One configuration per node. The node ports and cluster key are stored in ``directory``."""
+    state = _load_or_create_state(count, directory)
+    names = [f"n{number}" for number in range(1, count + 1)]
+    seeds = ",".join(
+        f"{name}=127.0.0.1:{port}" for name, port in zip(names, state.ports, strict=True)
+    )
+    environment = {k: v for k, v in os.environ.items() if k.startswith(_PASSED_ENV)}
+    environment["SOS_CLUSTER_KEY"] = state.cluster_key
+    return [
+        load(
+            {
+                "data": os.path.join(directory, name),
+                "name": name,
+                "seeds": seeds,
+                "gateways": "1",
+                "s3": f"127.0.0.1:{s3_port + offset}",
+                "admin": f"127.0.0.1:{admin_port + offset}",
+            },
+            environment=environment,
+        )
+        for offset, name in enumerate(names)
+    ]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _SavedState:
+    """The state that a demo with ``--data`` needs at its next start."""
+
+    cluster_key: str
+    ports: list[int]
+
+
+def _load_or_create_state(count: int, directory: str) -> _SavedState:
+    path = os.path.join(directory, STATE_FILE)
+    if os.path.exists(path):
+        try:
+            with open(path, encoding="utf-8") as stream:
+                document = json.load(stream)
+            state = _SavedState(
+                cluster_key=str(document["cluster_key"]), ports=[int(p) for p in document["ports"]]
+            )
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            raise StartRefused(
+                f"{path} cannot be read, and the demo's nodes need the cluster key and ports "
+                "in it: restore the file, or choose another --data"
+            ) from error
+        if len(state.ports) != count:
+            raise StartRefused(
+                f"{directory} holds a demo of {len(state.ports)} nodes: start it with "
+                f"--nodes {len(state.ports)}, or choose another --data"
+            )
+        return state
+    state = _SavedState(cluster_key=secrets.token_hex(32), ports=_free_ports(count))
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
+        json.dump({"cluster_key": state.cluster_key, "ports": state.ports}, stream)
+    return state
+
+
+def _free_ports(count: int) -> list[int]:
+    """Find free pairs of node and blob ports. A random start keeps concurrent demos apart."""
+    start = random.randrange(len(_NODE_PORTS))  # noqa: S311 - no secret
+    found: list[int] = []
+    for step in range(len(_NODE_PORTS)):
+        port = _NODE_PORTS[(start + step) % len(_NODE_PORTS)]
+        if _is_free(port) and _is_free(port + 1):
+            found.append(port)
+            if len(found) == count:
+                return found
+    raise StartRefused("no free ports between 10000 and 32767 for the traffic between nodes")
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+        return True
