@@ -2,11 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.catalog.schema.model import NodeId
 from sos.raft.members import MemberList
+
+
+class ClusterClock:
+    """Derives the cluster's time, and this node's skew, from the clocks that members report."""
+
+    def __init__(
+        self,
+        *,
+        members: Callable[[], MemberList],
+        clocks_ms: Callable[[MemberList], Mapping[NodeId, int]],
+    ) -> None:
+        """``clocks_ms`` returns the recently reported clocks, including this node's own."""
+        self._members = members
+        self._clocks_ms = clocks_ms
+        self.is_own_clock_off = False
+
+    def majority_time_ms(self) -> int | None:
+        """Return a time that the clocks of a majority have reached, if a majority has reported."""
+        members = self._members()
+        return time_of_majority(self._clocks_ms(members).values(), members.majority)
+
+    def check_own_clock(self, own_ms: int) -> None:
+        """Update ``is_own_clock_off``.
+
+        Without reports from a majority the last result stands, as no write can commit anyway.
+        """
+        members = self._members()
+        clocks_ms = self._clocks_ms(members).values()
+        if len(clocks_ms) >= members.majority:
+            self.is_own_clock_off = is_clock_off(own_ms, clocks_ms)
 
 
 def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:

@@ -46,17 +46,17 @@ class Inbox:
         self._log_holds = log_holds
         self._origins: dict[NodeId, RemoteOrigin] = {}
 
-    def take(self, peer: str, payload: bytes) -> None:
+    def receive(self, peer: str, payload: bytes) -> None:
         """One message of a connected peer; what does not fit its schema is refused as a whole."""
         try:
             kind, fields = messages.decode_app(payload)
-            self._take(NodeId(peer), kind, fields)
+            self._dispatch(NodeId(peer), kind, fields)
         except UnknownKind as error:
             log.debug("core.message.unknown", peer=peer, why=str(error))
         except (AppRefused, PackingError) as error:
             log.warning("core.message.refused", peer=peer, why=str(error))
 
-    def _take(self, peer: NodeId, kind: AppKind, fields: list[Any]) -> None:
+    def _dispatch(self, peer: NodeId, kind: AppKind, fields: list[Any]) -> None:
         if kind is AppKind.PROPOSALS:
             self._proposer.enqueue(
                 messages.check_rows(fields[0], middle_max=1 << 62), self._origin(peer)
@@ -69,7 +69,7 @@ class Inbox:
             self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
             if self._contacts.is_listed:
                 # what is applied was durable in the log before
-                self._peers.has_held(peer, report.applied_index)
+                self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
             self._peers.take_disk(peer, messages.check_disk(fields))
         elif kind is AppKind.UNREACHED:
@@ -81,10 +81,9 @@ class Inbox:
         elif kind is AppKind.LOG_END:
             end = messages.check_log_end(fields)
             self._peers.take_log_end(peer, end)
-            self._take_log_end(peer, end.last_index, end.last_term)
+            self._check_for_rollback(peer, end.last_index, end.last_term)
         elif kind is AppKind.TABLE:
-            if type(fields[0]) is dict:
-                self._peers.take_table(peer, fields[0])
+            self._peers.take_table(peer, messages.decode_table(fields))
         elif kind is AppKind.POINT_QUESTION:
             index = fields[0]
             point = self._raft.snapshot_point(index) if type(index) is int and index > 1 else None
@@ -105,14 +104,14 @@ class Inbox:
         elif kind is AppKind.HOLD_LOG and type(fields[0]) is int:
             self._log_holds.asked(peer, fetch=fields[0])
 
-    def _take_log_end(self, peer: NodeId, index: int, term: int) -> None:
+    def _check_for_rollback(self, peer: NodeId, index: int, term: int) -> None:
         """Shut out a peer that forgot what it had, where a majority goes on without it.
 
         Otherwise those that forgot may be a majority: to accuse them would end whatever still serves. Then appends decide,
         and this node ends if its entries do not count any more. So it does where the peer's last entry is of a later term.
         """
         if peer == self._raft.leader and index < self._raft.applied_index:
-            self._ask_leader(self._raft.applied_index)
+            self._verify_leader_log(self._raft.applied_index)
             return
         if not self._peers.has_forgotten(peer, index):
             return
@@ -122,7 +121,7 @@ class Inbox:
         else:
             self._raft.forgot(peer, index)
 
-    def _ask_leader(self, applied_index: int) -> None:
+    def _verify_leader_log(self, applied_index: int) -> None:
         """Whether its log ends before what this node has applied.
 
         Its last word may be older than a copy of the catalog that came another way; the answer to a barrier is not.

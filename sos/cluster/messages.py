@@ -13,18 +13,20 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from sos.base.features import FIRST
 from sos.base.limits import COMMAND_BYTES_MAX
-from sos.base.packing import PackingError, pack, unpack
+from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.partitions import Unreached
+from sos.cluster.health.status_types import LeaderTable, to_document
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.membership.join_candidates import Newcomer
 from sos.link.snapshot_progress import CatalogCopy
 from sos.raft.members import NODE_ID, Member
 from sos.raft.messages import MEMBERS_MAX
 
-_REQUEST_ID_BYTES: Final = 16
 _ADDRESS_CHARS_MAX: Final = 300
 _WHY_CHARS_MAX: Final = 500  # it goes into the table, which all members get twice a second
 
@@ -95,8 +97,8 @@ def encode_report(report: NodeReport) -> bytes:
             report.version,
             report.free_bytes,
             report.doubt,
-            *_told_level(report.level),
-            *_told_settings(report),
+            *_encode_level(report.level),
+            *_encode_settings(report),
         ]
     )
 
@@ -179,9 +181,53 @@ def check_catalog_copy(fields: Sequence[Any]) -> CatalogCopy:
     return CatalogCopy(source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_WHY_CHARS_MAX])
 
 
-def encode_table(table: dict[str, Any]) -> bytes:
-    """The leader's status table: plain values, shown as they are."""
-    return pack([int(AppKind.TABLE), table])
+def encode_table(table: LeaderTable) -> bytes:
+    """Encode the leader's status table, which goes to every connected peer twice a second."""
+    return pack([int(AppKind.TABLE), to_document(table)])
+
+
+def decode_table(fields: Sequence[Any]) -> LeaderTable:
+    """Decode a TABLE message for display. Raises: AppRefused."""
+    try:
+        return msgspec.convert(fields[0], LeaderTable)
+    except msgspec.ValidationError as error:
+        raise AppRefused(f"invalid LeaderTable: {error}") from error
+
+
+class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """How much of the log one member has applied, according to the leader."""
+
+    name: str
+    node: str
+    reachable: bool
+    voter: bool
+    applied_index: int | None
+
+
+class CommitProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """The facts in a TABLE message on which a damaged node decides whether it may rebuild.
+
+    This schema is separate from ``LeaderTable``, so that no field that exists only for display can
+    affect recovery. A message that lacks one of these facts is rejected.
+    """
+
+    members: list[MemberProgress]
+    # None means that a new leader does not know the index yet. Early releases omit the field.
+    acknowledged_index: int | msgspec.UnsetType | None = msgspec.UNSET
+
+    def acknowledged_by(self, leader: str) -> int | None:
+        """Return a log index that covers every acknowledged write, or None if it is not known."""
+        if self.acknowledged_index is not msgspec.UNSET:
+            return self.acknowledged_index
+        return next((row.applied_index for row in self.members if row.node == leader), None)
+
+
+def decode_commit_progress(fields: Sequence[Any]) -> CommitProgress:
+    """Decode the replication facts of a TABLE message. Raises: AppRefused."""
+    try:
+        return msgspec.convert(fields[0], CommitProgress)
+    except msgspec.ValidationError as error:
+        raise AppRefused(f"invalid CommitProgress: {error}") from error
 
 
 def encode_point_question(index: int) -> bytes:
@@ -212,7 +258,7 @@ def encode_join(newcomer: Newcomer) -> bytes:
             newcomer.s3_address,
             newcomer.asks,
             newcomer.version,
-            *_told_level(newcomer.level),
+            *_encode_level(newcomer.level),
         ]
     )
 
@@ -256,12 +302,12 @@ def known_fields(fields: Sequence[Any], kinds: Sequence[type], what: str) -> Seq
     return known
 
 
-def _told_level(level: int) -> Sequence[int]:
+def _encode_level(level: int) -> Sequence[int]:
     """The first level is left out: the first release refuses a message that is longer than it knows."""
     return () if level == FIRST else (level,)
 
 
-def _level(fields: Sequence[Any], at: int) -> int:
+def _decode_level(fields: Sequence[Any], at: int) -> int:
     """The feature level in a field that the first release did not have. Raises: AppRefused."""
     level = fields[at] if len(fields) > at else FIRST
     if type(level) is not int or level < FIRST:
@@ -269,12 +315,12 @@ def _level(fields: Sequence[Any], at: int) -> int:
     return level
 
 
-def _told_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
+def _encode_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
     """They stand behind the level, so only where that is told."""
-    return (report.settings,) if report.settings and _told_level(report.level) else ()
+    return (report.settings,) if report.settings and _encode_level(report.level) else ()
 
 
-def _settings(fields: Sequence[Any], at: int) -> dict[str, str]:
+def _decode_settings(fields: Sequence[Any], at: int) -> dict[str, str]:
     """Early releases tell none. What is no text, or longer than any host name, is left out."""
     told = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
     return {
@@ -286,21 +332,10 @@ def _settings(fields: Sequence[Any], at: int) -> dict[str, str]:
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
     """Rows of (request id, small number, bytes) as PROPOSALS and ANSWERS carry them. Raises: AppRefused."""
-    if type(rows) is not list:
-        raise AppRefused("rows are a list")
-    checked = []
-    for row in rows:
-        if type(row) is not list or len(row) != 3:
-            raise AppRefused("a row has three fields")
-        request_id, number, data = row
-        if type(request_id) is not bytes or len(request_id) != _REQUEST_ID_BYTES:
-            raise AppRefused("a request id has 16 bytes")
-        if type(number) is not int or not 0 <= number <= middle_max:
-            raise AppRefused("a number is out of range")
-        if type(data) is not bytes or len(data) > COMMAND_BYTES_MAX:
-            raise AppRefused("bytes are too long")
-        checked.append((request_id, number, data))
-    return checked
+    try:
+        return check_request_rows(rows, number_max=middle_max, size_max_bytes=COMMAND_BYTES_MAX)
+    except PackingError as error:
+        raise AppRefused(str(error)) from error
 
 
 def check_report(fields: Sequence[Any]) -> NodeReport:
@@ -321,8 +356,8 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
         version=version,
         free_bytes=free,
         doubt=doubt,
-        level=_level(fields, len(kinds)),
-        settings=_settings(fields, len(kinds) + 1),
+        level=_decode_level(fields, len(kinds)),
+        settings=_decode_settings(fields, len(kinds) + 1),
     )
 
 
@@ -340,7 +375,7 @@ def check_join(peer: NodeId, fields: Sequence[Any]) -> Newcomer:
         s3_address=s3_address,
         asks=asks,
         version=version,
-        level=_level(fields, len(kinds)),
+        level=_decode_level(fields, len(kinds)),
     )
 
 

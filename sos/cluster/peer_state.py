@@ -6,19 +6,18 @@ that stands against a majority stops (design, section 8).
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from sos.base.clock import Clock
-from sos.base.errors import EXIT_DAMAGE, FatalStop, MajorityForgot
+from sos.base.errors import MajorityForgot
 from sos.base.features import LEVEL
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.partitions import Unreached
+from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import LogEnd, NodeReport
-from sos.cluster.recovery.quarantine import ONLY_COPY
 from sos.link.snapshot_progress import CatalogCopy
 from sos.raft.members import MemberList
 
@@ -26,13 +25,15 @@ REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
 # Nor does an older report say that its sender keeps up: two may get lost.
 _UP_TO_DATE_S: Final = 1.5
-_RESTART_S: Final = 600.0  # of a machine: so long the level of a node that is in no list may count
+ABSENT_LEVEL_S: Final = (
+    600.0  # of a machine: so long the level of a node that is in no list may count
+)
 
-_Word = TypeVar("_Word")
+_Message = TypeVar("_Message")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Heard:
+class _ReceivedReport:
     """A report, and what this node knew when it came."""
 
     at: float
@@ -41,7 +42,7 @@ class _Heard:
     keeps_up: bool
 
 
-class Backlog:
+class ApplyBacklog:
     """Notices when this node has applied all, after it was behind for longer than reports are apart.
 
     Until it says so it counts as out of sync, so it does not wait for the next report.
@@ -51,7 +52,7 @@ class Backlog:
         self._clock = clock
         self._since: float | None = None
 
-    def is_done(self, *, applied_index: int, commit_index: int) -> bool:
+    def has_just_cleared(self, *, applied_index: int, commit_index: int) -> bool:
         """True once, at the end of such a backlog."""
         if applied_index < commit_index:
             if self._since is None:
@@ -61,26 +62,28 @@ class Backlog:
         return since is not None and self._clock.monotonic() - since > REPORT_S
 
 
-class _Newest(Generic[_Word]):
+class _LatestByPeer(Generic[_Message]):
     """The last word of each peer on one matter; it counts for ``fresh_s``."""
 
     def __init__(self, clock: Clock, fresh_s: float = _FRESH_S) -> None:
         self._clock = clock
         self._fresh_s = fresh_s
-        self._words: dict[NodeId, tuple[float, _Word]] = {}
+        self._messages: dict[NodeId, tuple[float, _Message]] = {}
 
-    def take(self, peer: NodeId, word: _Word) -> None:
-        self._words[peer] = (self._clock.monotonic(), word)
+    def take(self, peer: NodeId, message: _Message) -> None:
+        self._messages[peer] = (self._clock.monotonic(), message)
 
     def forget(self, peer: NodeId) -> None:
-        self._words.pop(peer, None)
+        self._messages.pop(peer, None)
 
-    def of(self, peer: NodeId) -> _Word | None:
-        at, word = self._words.get(peer, (0.0, None))
-        return word if self._clock.monotonic() - at <= self._fresh_s else None
+    def fresh(self, peer: NodeId) -> _Message | None:
+        at, message = self._messages.get(peer, (0.0, None))
+        return message if self._clock.monotonic() - at <= self._fresh_s else None
 
-    def of_all(self) -> dict[NodeId, _Word]:
-        return {peer: word for peer in self._words if (word := self.of(peer)) is not None}
+    def all_fresh(self) -> dict[NodeId, _Message]:
+        return {
+            peer: message for peer in self._messages if (message := self.fresh(peer)) is not None
+        }
 
 
 class Peers:
@@ -88,25 +91,27 @@ class Peers:
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
-        self._heard: dict[NodeId, _Heard] = {}
-        self._disks: _Newest[DiskReport] = _Newest(clock)
+        self._reports: dict[NodeId, _ReceivedReport] = {}
+        self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
-        self._unreached: _Newest[Unreached] = _Newest(clock)
-        self._copies: _Newest[CatalogCopy] = _Newest(clock, _UP_TO_DATE_S)
-        self._table: tuple[float, NodeId, dict[str, Any]] | None = None
+        self._unreached: _LatestByPeer[Unreached] = _LatestByPeer(clock)
+        self._snapshot_downloads: _LatestByPeer[CatalogCopy] = _LatestByPeer(clock, _UP_TO_DATE_S)
+        self._table: tuple[float, NodeId, LeaderTable] | None = None
         # Kept while a peer is away: it comes back as it was.
         self._levels: dict[NodeId, int] = {}
-        self._recent_levels: _Newest[int] = _Newest(clock, _RESTART_S)
-        self._held: dict[NodeId, int] = {}  # committed entries up to here were durable there
-        self._log_ends: _Newest[LogEnd] = _Newest(clock)
-        self._whole: set[NodeId] = set()  # connected, and has all that
+        self._recent_levels: _LatestByPeer[int] = _LatestByPeer(clock, ABSENT_LEVEL_S)
+        self._durable_index: dict[
+            NodeId, int
+        ] = {}  # committed entries up to here were durable there
+        self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock)
+        self._intact: set[NodeId] = set()  # connected, and has all that
 
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
         """``commit_index``: this node's, now."""
         now = self._clock.monotonic()
         before = self._fresh(peer, _UP_TO_DATE_S)
         due = commit_index if before is None else before.commit_index
-        self._heard[peer] = _Heard(
+        self._reports[peer] = _ReceivedReport(
             at=now,
             report=report,
             commit_index=commit_index,
@@ -125,27 +130,27 @@ class Peers:
         """
         return any(
             (term, index) < (end.applied_term, end.applied_index)
-            for peer, end in self._log_ends.of_all().items()
+            for peer, end in self._log_ends.all_fresh().items()
             if peer in members
         )
 
-    def has_held(self, peer: NodeId, index: int) -> None:
+    def record_durable_index(self, peer: NodeId, index: int) -> None:
         """The log of ``peer`` had this committed entry, durably."""
-        self._held[peer] = max(self._held.get(peer, 0), index)
+        self._durable_index[peer] = max(self._durable_index.get(peer, 0), index)
 
     def has_forgotten(self, peer: NodeId, log_end: int) -> bool:
         """Whether ``peer``, whose log ends at ``log_end``, lacks a committed entry that it had (protocols.md 1.3).
 
         No leader ever cuts one off, so only a disk that was put back to an older state loses it.
         """
-        has_forgotten = log_end < self._held.get(peer, 0)
-        (self._whole.discard if has_forgotten else self._whole.add)(peer)
+        has_forgotten = log_end < self._durable_index.get(peer, 0)
+        (self._intact.discard if has_forgotten else self._intact.add)(peer)
         return has_forgotten
 
     @property
     def whole(self) -> frozenset[NodeId]:
         """Connected peers that have all that this node knows them to have had."""
-        return frozenset(self._whole)
+        return frozenset(self._intact)
 
     def lowest_level(self, nodes: Collection[NodeId], *, active: int) -> int:
         """What all ``nodes`` apply, by their last words; at least ``active``, which the cluster needs already.
@@ -161,42 +166,42 @@ class Peers:
     def levels_by_name(self) -> dict[str, int]:
         """Of all that spoke lately, members or not; of each name its newest incarnation's."""
         return {
-            peer.partition("@")[0]: level for peer, level in self._recent_levels.of_all().items()
+            peer.partition("@")[0]: level for peer, level in self._recent_levels.all_fresh().items()
         }
 
-    def have_told_levels(self, nodes: Collection[NodeId]) -> bool:
+    def have_reported_levels(self, nodes: Collection[NodeId]) -> bool:
         """Whether each of ``nodes`` ever said what it applies."""
         return all(node in self._levels for node in nodes)
 
     def forget(self, peer: NodeId) -> None:
         """``peer`` is not connected any more."""
-        self._whole.discard(peer)
-        self._heard.pop(peer, None)
+        self._intact.discard(peer)
+        self._reports.pop(peer, None)
         self._disks.forget(peer)
         self._clocks.pop(peer, None)
         self._unreached.forget(peer)
-        self._copies.forget(peer)
+        self._snapshot_downloads.forget(peer)
 
     def take_disk(self, peer: NodeId, disk: DiskReport) -> None:
         self._disks.take(peer, disk)
 
     def disk(self, peer: NodeId) -> DiskReport | None:
         """What the peer last said of its disk, if that is fresh."""
-        return self._disks.of(peer)
+        return self._disks.fresh(peer)
 
     def take_unreached(self, peer: NodeId, unreached: Unreached) -> None:
         self._unreached.take(peer, unreached)
 
     def unreached(self) -> dict[NodeId, Unreached]:
         """What each peer last said of that, if it is fresh."""
-        return self._unreached.of_all()
+        return self._unreached.all_fresh()
 
     def take_catalog_copy(self, peer: NodeId, copy: CatalogCopy) -> None:
-        self._copies.take(peer, copy)
+        self._snapshot_downloads.take(peer, copy)
 
     def catalog_copy(self, peer: NodeId) -> CatalogCopy | None:
         """The copy that the peer fetches; it says nothing more of one that has ended."""
-        return self._copies.of(peer)
+        return self._snapshot_downloads.fresh(peer)
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
         self._clocks[peer] = (self._clock.monotonic(), wall_ms)
@@ -212,16 +217,16 @@ class Peers:
         nodes = (NodeId(member.node) for member in members.members)
         return {node: ms for node in nodes if (ms := self.clock_ms(node)) is not None}
 
-    def _fresh(self, peer: NodeId, seconds: float) -> _Heard | None:
-        heard = self._heard.get(peer)
-        if heard is None or self._clock.monotonic() - heard.at > seconds:
+    def _fresh(self, peer: NodeId, seconds: float) -> _ReceivedReport | None:
+        received = self._reports.get(peer)
+        if received is None or self._clock.monotonic() - received.at > seconds:
             return None
-        return heard
+        return received
 
     def report(self, peer: NodeId) -> NodeReport | None:
         """The peer's last report, if it is fresh."""
-        heard = self._fresh(peer, _FRESH_S)
-        return None if heard is None else heard.report
+        received = self._fresh(peer, _FRESH_S)
+        return None if received is None else received.report
 
     def applied(self, peer: NodeId) -> int | None:
         """The applied index of the peer's last report, if it is fresh."""
@@ -234,13 +239,13 @@ class Peers:
         A distance in entries would be wrong both ways: under load a member that keeps up is always some hundred
         behind, and one that stands still a few short of the end never gets them.
         """
-        heard = self._fresh(peer, _UP_TO_DATE_S)
-        return heard is not None and heard.keeps_up
+        received = self._fresh(peer, _UP_TO_DATE_S)
+        return received is not None and received.keeps_up
 
-    def take_table(self, peer: NodeId, table: dict[str, Any]) -> None:
+    def take_table(self, peer: NodeId, table: LeaderTable) -> None:
         self._table = (self._clock.monotonic(), peer, table)
 
-    def table(self, leader: NodeId | None) -> dict[str, Any] | None:
+    def table(self, leader: NodeId | None) -> LeaderTable | None:
         """The leader's last table, if it is fresh."""
         if self._table is None or leader is None:
             return None
@@ -248,7 +253,7 @@ class Peers:
         is_fresh = self._clock.monotonic() - at <= _FRESH_S
         return table if peer == leader and is_fresh else None
 
-    def teller(self) -> NodeId | None:
+    def table_sender(self) -> NodeId | None:
         """Who sent that, if it is fresh: only a leader does."""
         peer = None if self._table is None else self._table[1]
         return None if self.table(peer) is None else peer
@@ -264,41 +269,3 @@ def check_leader(*, log_end: int, applied_index: int) -> None:
             f"the leader's log ends at entry {log_end}, and entry {applied_index} was acknowledged: a majority forgot it, as after "
             "disks that were put back to an older state"
         )
-
-
-def check_digests(own: Mapping[int, bytes], others: Sequence[NodeReport], *, majority: int) -> None:
-    """Equal index, equal digest: a node that stands alone against a majority of the members stops.
-
-    The leader has no better claim than others: one leader that rotted would stop all good members. Where no
-    majority is known nobody decides: a third report will. Raises: FatalStop.
-    """
-    theirs = [dict(report.digests) for report in others]
-    for index, mine in own.items():
-        votes = Counter([mine, *(digests[index] for digests in theirs if index in digests)])
-        digest, count = votes.most_common(1)[0]
-        if digest != mine and count >= majority:
-            raise FatalStop(
-                f"{ONLY_COPY} of some writes may be here: the catalog of this node differs from that of {count} others at log "
-                f"index {index}",
-                exit_code=EXIT_DAMAGE,
-            )
-
-
-def who_differs(
-    own: Mapping[int, bytes],
-    others: Mapping[NodeId, NodeReport | None],
-    before: Mapping[NodeId, int],
-) -> dict[NodeId, int]:
-    """Members with another digest, each with the log index of it.
-
-    Those of ``before`` stay until they agree at that index or a later one: under load two seldom tell of the same.
-    """
-    found: dict[NodeId, int] = {}
-    for node, report in others.items():
-        theirs = {} if report is None else dict(report.digests)
-        shared = max(own.keys() & theirs.keys(), default=-1)
-        if own.get(shared) != theirs.get(shared):
-            found[node] = shared
-        elif node in before and shared < before[node]:
-            found[node] = before[node]
-    return found

@@ -88,7 +88,7 @@ class Proposer:
         self.is_held_up = False  # by full disks: an entry would only wait, with an unknown end
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
-        self._moved_at_s = 0.0  # when an entry was last applied, or operations came after a rest
+        self._progress_at_s = 0.0  # when an entry was last applied, or operations came after a rest
         self._failed_at_s = -inf  # when one ended otherwise since
         self._is_pump_due = False
         self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}  # leader, origin, deadline
@@ -104,15 +104,15 @@ class Proposer:
     @property
     def stalled_s(self) -> float:
         """For how long this leader has had operations, and has applied none. A failure that nobody repeats is forgotten."""
-        return self._clock.monotonic() - self._moved_at_s if self._is_trying() else 0.0
+        return self._clock.monotonic() - self._progress_at_s if self._has_pending_work() else 0.0
 
-    def _is_trying(self) -> bool:
+    def _has_pending_work(self) -> bool:
         if self._queue or self._in_flight:
             return True
         return self._clock.monotonic() - self._failed_at_s < COMMIT_S_MAX
 
-    def _note_progress(self) -> None:
-        self._moved_at_s, self._failed_at_s = self._clock.monotonic(), -inf
+    def _record_progress(self) -> None:
+        self._progress_at_s, self._failed_at_s = self._clock.monotonic(), -inf
 
     def submit(self, rows: Sequence[Row], origin: Origin) -> None:
         """Take operations of ``origin``; each is answered some time, at once when that is certain."""
@@ -123,16 +123,16 @@ class Proposer:
 
     def enqueue(self, rows: Sequence[Row], origin: Origin) -> None:
         """Queue operations on the leader."""
-        room = 0 if self.is_held_up else PROPOSALS_QUEUED_MAX - len(self._queue)
+        free_slots = 0 if self.is_held_up else PROPOSALS_QUEUED_MAX - len(self._queue)
         if not self._raft.is_leader:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)
             return
-        if not self._is_trying():
-            self._note_progress()
+        if not self._has_pending_work():
+            self._record_progress()
         # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
         is_recovering = self._raft.is_recovering
-        for row in rows[:room]:
+        for row in rows[:free_slots]:
             if is_recovering and row[2] != _RAISE_FOR_RECOVERY:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
@@ -141,7 +141,7 @@ class Proposer:
                 origin.answer(row[0], Answer.NO_LEADER)
             else:
                 origin.answer(row[0], Answer.NOT_YET)
-        for row in rows[room:]:
+        for row in rows[free_slots:]:
             origin.answer(row[0], Answer.QUEUE_FULL, DISKS_FULL if self.is_held_up else b"")
         if not self._is_pump_due:
             self._is_pump_due = True
@@ -175,13 +175,13 @@ class Proposer:
             self._in_flight += 1
             self.entries_count += 1
             self.operations_count += len(batch)
-            self._raft.propose(encode_entry(operations), _Done(self, batch))
+            self._raft.propose(encode_entry(operations), _EntryCallback(self, batch))
 
     def entry_done(self, batch: list[tuple[Row, Origin]], outcome: ProposeOutcome) -> None:
         """Called by Raft, in its tick: answer every operation of one entry."""
         self._in_flight -= 1
         if isinstance(outcome, Applied):
-            self._note_progress()
+            self._record_progress()
             results = outcome.result
             assert isinstance(results, list)
             assert len(results) == len(batch)
@@ -222,7 +222,7 @@ class Proposer:
             if waiting is not None:
                 waiting[1].answer(request_id, answer_of(answer), payload)
 
-    def give_up(self, is_lost: Callable[[str], bool]) -> None:
+    def abandon_forwarded(self, is_lost: Callable[[str], bool]) -> None:
         """Answer *unknown* for what went to a leader that is no longer one, or not connected."""
         if not self._forwarded:
             return
@@ -240,15 +240,15 @@ class Proposer:
             del self._forwarded[request_id]
             origin.answer(request_id, Answer.UNKNOWN)
 
-    def refuse_waiting(self) -> None:
+    def reject_queued(self) -> None:
         """No longer leader: what never became an entry was certainly not applied."""
-        self._note_progress()
+        self._record_progress()
         queue, self._queue = self._queue, deque()
         for row, origin in queue:
             origin.answer(row[0], Answer.NO_LEADER)
 
 
-class _Done:
+class _EntryCallback:
     """One entry's callback: cheaper than a closure over the loop variables."""
 
     __slots__ = ("_batch", "_proposed", "_proposer")

@@ -29,39 +29,35 @@ from sos.base.errors import (
 from sos.base.telemetry import log
 from sos.catalog.integrity.check_markers import suspect
 from sos.catalog.schema import codec
-from sos.catalog.schema.model import BlobId, FormationRecord, NodeId
+from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import Founder, member_nodes
-from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, damaged_words
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_words
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
-from sos.cluster.health.status import formed_status, waiting_status
-from sos.cluster.proposer import Row
-from sos.cluster.recovery import quarantine, rebuild
-from sos.cluster.recovery.epoch_fencing import LaterEpochs, end_left_behind
-from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.rebuild_quorum import Healers
+from sos.cluster.recovery import rebuild
+from sos.cluster.recovery.directory_checks import OpenDirectory
+from sos.cluster.recovery.epoch_fencing import stop_left_behind
+from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.config.model import reached_at
 from sos.host.disk import is_disk_fault, misplaced, only_lacked_room, start_refusal
-from sos.link.path import LinkAddress
-from sos.link.protocol import Answer
-from sos.link.server import Connection, LinkServer
-from sos.net.tls import CertificateWarnings
+from sos.link.path import Address, LinkAddress
+from sos.link.server import LinkServer
 from sos.node import startup
-from sos.node.crash_check import CrashInquiry
+from sos.node.admin_backend import CoreAdminBackend
+from sos.node.core_state import CoreState
 from sos.node.inheritance import Inheritance
-from sos.node.replica import Member
-from sos.node.root_key_sync import RootKey
+from sos.node.link_handler import CoreLinkHandler
+from sos.node.wiring import build_replica
 from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.handshake import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
 
-_LOOK_S: Final = 1.0  # so long `status` waits to learn whether this node is ready
-_HAND_OVER_S: Final = 1.5  # of the drain
+_LEADER_TRANSFER_S: Final = 1.5  # How long a shutdown waits for another member to take over.
 OpenCatalog = Callable[[DataDirectory, FormationRecord, FileJournal, int], CatalogStore]
 
 
@@ -71,7 +67,7 @@ class CoreProcess:
     def __init__(
         self,
         inheritance: Inheritance,
-        opened: startup.OpenDirectory,
+        opened: OpenDirectory,
         *,
         clock: Clock,
         ids: IdSource,
@@ -88,20 +84,11 @@ class CoreProcess:
         self._disk = disk
         self._open_catalog = open_catalog
         self._journal: FileJournal | None = None
-        self._member: Member | None = None
-        self._later_epochs: LaterEpochs | None = None
-        self._waiting: tuple[str, ...] = ()
-        self._node = opened.directory.identity.node
+        self._state = CoreState()
         self._stopped = asyncio.Event()
         self._catalog = Path(opened.directory.part("catalog"))
-        self._inquiry = CrashInquiry(self._catalog, self.stop_now)
-        self.metrics = CoreMetrics()
-        s3 = self._config.s3
-        self._certificate = (
-            CertificateWarnings(s3.tls_cert, s3.tls_key, self._clock) if s3.tls_cert else None
-        )
+        self._metrics = CoreMetrics()
 
-    # --- start and end ----------------------------------------------------------------------------
     async def run(self) -> int:
         """Take part until SIGTERM."""
         loop = asyncio.get_running_loop()
@@ -109,19 +96,15 @@ class CoreProcess:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopped.set)
         config = self._config
-        self._link = LinkServer(
-            address=LinkAddress(config.node.data),
-            token=self._inheritance.link_token,
-            handler=self,
-        )
-        await self._link.start()
+        await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
         if self._directory.is_formed:
             # Damage shows before anybody can ask: members that lost their disks would take this one for a sound one,
             # join what it says it belongs to, and wait there for a leader that none of them can be.
             self._journal = startup.open_log(config, self._directory, disk=self._disk)
         self._make_transport()
+        self._make_admin_backend()
         admin = AdminServer(
-            self,
+            self._admin_backend,
             listener=self._inheritance.sockets["admin"],
             clock=self._clock,
             ids=self._ids,
@@ -143,8 +126,28 @@ class CoreProcess:
             await stopping
         else:
             starting.cancel()
-        await self._end(admin)
+        await self._shut_down(admin)
         return 0
+
+    async def _start_link(self, address: Address, token: str) -> None:
+        handler = CoreLinkHandler(
+            self._state, metrics=self._metrics, catalog=self._catalog, stop=self.stop_now
+        )
+        self._link = LinkServer(address=address, token=token, handler=handler)
+        await self._link.start()
+
+    def _make_admin_backend(self) -> None:
+        self._admin_backend = CoreAdminBackend(
+            self._state,
+            config=self._config,
+            directory=self._directory,
+            disk=self._disk,
+            clock=self._clock,
+            transport=self._transport,
+            link=self._link,
+            metrics=self._metrics,
+            stop=self.stop_now,
+        )
 
     def _make_transport(self) -> None:
         identity = self._directory.identity
@@ -169,9 +172,9 @@ class CoreProcess:
     def _on_later_epoch(self, epoch: int, by: str) -> None:
         if self._directory.damage is not None:
             data = self._config.node.data
-            end_left_behind(self._directory, epoch, data=data, stop=self.stop_now)
-        elif self._later_epochs is not None:  # else it hears of it again
-            self._later_epochs.heard(epoch, by)
+            stop_left_behind(self._directory, epoch, data=data, stop=self.stop_now)
+        elif self._state.replica is not None:  # else it hears of it again
+            self._state.replica.epoch_fence.on_later_epoch(epoch, by)
 
     def _cluster_key(self) -> bytes:
         """A cluster of one without a key answers nobody: a key that no other node can know."""
@@ -185,43 +188,33 @@ class CoreProcess:
             await self._transport.start()
         record = await self._formation_record()
         if directory.damage is not None:
-            await self._take_place()
+            await self._quarantine_when_safe()
         journal = self._journal
         if journal is None:
             journal = startup.open_log(config, directory, disk=self._disk)
         store = self._open_catalog(directory, record, journal, config.test.dedupe_entries)
-        member = Member(
+        replica = build_replica(
             config=config,
-            identity=directory.identity,
+            directory=directory,
             journal=journal,
             store=store,
             transport=self._transport,
             link=self._link,
             clock=self._clock,
             ids=self._ids,
-            sync_times=self._disk.times,
-            only_member=OnlyMember(self._disk, config.node.data),
-            is_new=not was_formed and directory.identity.node in member_nodes(record),
-            became_member=self._forget_healed,
+            disk=self._disk,
+            is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             stop=self.stop_now,
         )
-        self._root_key = RootKey(member, given=config.secrets, clock=self._clock)
-        self._root_key.start()
-        log.info("core.formed", cluster=record.cluster_id, root_keys=self._root_key.path)
-        member.change_requests.is_valid_root = self._root_key.is_valid
-        self._member = member
-        self._waiting = ()
-        self.metrics.observe(member, self._warnings)
-        self.keys = AccessKeys(member, self._root_key, ids=self._ids, clock=self._clock)
-        self._later_epochs = LaterEpochs(
-            member,
-            directory=directory,
-            journal=journal,
-            transport=self._transport,
-            data=config.node.data,
-            stop=self.stop_now,
+        replica.root_key.start()
+        log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
+        self._state.replica = replica
+        self._state.waiting_for = ()
+        self._metrics.observe(replica.member, self._admin_backend.node_warnings)
+        self._state.access_keys = AccessKeys(
+            replica.member, replica.root_key, ids=self._ids, clock=self._clock
         )
-        member.start()
+        replica.start()
         # Not before it knows the members, and whom lists removed: nobody else may end it.
         if was_formed:
             await self._transport.start()
@@ -233,22 +226,15 @@ class CoreProcess:
             boot=directory.identity.boot,
         )
 
-    def _forget_healed(self) -> None:
-        """This node is a member: of what it put aside before the newest is enough."""
-        try:
-            quarantine.drop_oldest(self._disk, self._config.node.data)
-        except OSError as error:
-            log.warning("core.quarantine.stays", why=str(error))
-
-    async def _take_place(self) -> None:
+    async def _quarantine_when_safe(self) -> None:
         """Put a damaged directory aside once the others run without it, and not before."""
         config = self._config
         assert self._directory.damage is not None
-        self._waiting = (damaged_words(self._directory.damage),)
+        self._state.waiting_for = (damaged_words(self._directory.damage),)
         log.warning("core.damaged.waits", why=self._directory.damage)
-        healers = Healers(config.node.name)
-        self._transport.set_raft_handler(healers)
-        await healers.are_there.wait()
+        quorum = RebuildQuorum(config.node.name)
+        self._transport.set_raft_handler(quorum)
+        await quorum.reached.wait()
         rebuild.take_place(
             self._directory, disk=self._disk, path=config.node.data, clock=self._clock
         )
@@ -279,23 +265,22 @@ class CoreProcess:
         )
 
     def _on_waiting(self, reasons: tuple[str, ...]) -> None:
-        self._waiting = reasons
+        self._state.waiting_for = reasons
 
-    async def _end(self, admin: AdminServer) -> None:
+    async def _shut_down(self, admin: AdminServer) -> None:
         """SIGTERM: hand over, then close in the order in which nothing is acknowledged too early."""
-        member = self._member
-        if member is not None:
-            await member.drain(_HAND_OVER_S)
-            self._root_key.stop()
-            member.quiesce()
-            await member.compaction.wait()
+        replica = self._state.replica
+        if replica is not None:
+            await replica.transfer_leadership(_LEADER_TRANSFER_S)
+            await replica.quiesce()
         await admin.close()
         await self._link.close()
         await self._transport.close()
-        if member is not None:
-            member.close()
-            if member.removed_why is not None:  # as the last line: it says what to do
-                log.error("core.stopped", why=member.removed_why)
+        if replica is not None:
+            replica.close()
+            # The reason tells the operator what to do next, so it is repeated as the last line.
+            if (reason := replica.member_list.removal_reason) is not None:
+                log.error("core.stopped", why=reason)
                 return
         log.info("core.stopped")
 
@@ -336,8 +321,8 @@ class CoreProcess:
         if self._directory.damage is not None:
             return  # it is noted, and no other one has begun
         listed = self._listed
-        if self._member is not None:
-            listed = {NodeId(member.node) for member in self._member.raft.members.members}
+        if (member := self._state.member) is not None:
+            listed = {NodeId(row.node) for row in member.raft.members.members}
         # Then the node stays down: a start might not see this damage, and serve on it.
         with suppress(Shortage):
             rebuild.note_damage(
@@ -358,151 +343,3 @@ class CoreProcess:
         ):
             self.stop_now(error)
         log.warning("core.loop", message=context.get("message"), why=repr(error))
-
-    # --- LinkHandler ------------------------------------------------------------------------------
-    def on_gateway(self, connection: Connection) -> None:
-        log.info("core.gateway", gateway=connection.gateway)
-        if self._member is not None:
-            self._inquiry.look()
-
-    def on_gateway_lost(self, connection: Connection) -> None:
-        log.info("core.gateway_lost", gateway=connection.gateway)
-        self.metrics.forget(connection)
-        if self._member is not None:
-            self._member.gateway_lost(connection)
-
-    def on_operations(self, connection: Connection, operations: list[Row]) -> None:
-        is_in_doubt = self._later_epochs is not None and self._later_epochs.are_in_doubt
-        if self._member is not None and not is_in_doubt:
-            self._member.submit(connection, operations)
-            return
-        for row in operations:
-            connection.answer(row[0], Answer.NO_LEADER)
-
-    def on_barrier(self, connection: Connection, round_number: int) -> None:
-        if self._member is None:
-            connection.fail_barrier(round_number)
-        else:
-            self._member.barrier(connection, round_number)
-
-    def on_holders(
-        self,
-        connection: Connection,
-        report: int,
-        gained: tuple[BlobId, ...],
-        lost: tuple[BlobId, ...],
-    ) -> None:
-        if self._member is None:
-            connection.answer_holders(report, False)
-        else:
-            self._member.report_holders(connection, report, gained, lost)
-
-    def on_job_progress(self, connection: Connection, job_id: int, values: dict[str, Any]) -> None:
-        if self._member is not None:
-            self._member.catch_up.progress(job_id, values)
-            self._member.scrubs.progress(job_id, values)
-            self._member.snapshots.take_progress(job_id, values)
-
-    def on_job_done(
-        self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
-    ) -> None:
-        if self._member is not None:
-            self._member.jobs.done(connection, job_id, is_done, values)
-
-    def on_damage(self, connection: Connection, text: str) -> None:
-        """A gateway read a record that fails its checksum: this node stops."""
-        self.stop_now(FatalStop(f"gateway: {text}", exit_code=EXIT_DAMAGE))
-
-    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None:
-        if self._member is not None:
-            self._member.restore_row(row_key, original)
-
-    def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None:
-        self.metrics.answer(connection, scrape, samples)
-
-    # --- what the admin listener asks -------------------------------------------------------------
-    async def is_ready(self) -> bool:
-        """A gateway serves, and a read barrier succeeds now."""
-        return self._member is not None and await self._member.is_ready()
-
-    async def status(self) -> dict[str, Any]:
-        if self._member is None:
-            return self._waiting_status()
-        # Whoever looks is in a hurry: a barrier would wait for a leader, or for all that this node has yet to apply.
-        member = self._member
-        is_ready = member.leader is not None and await member.is_ready(within_s=_LOOK_S)
-        try:
-            return formed_status(
-                self._member, is_ready=is_ready, warnings=self._warnings() + self._link_troubles()
-            )
-        except Corruption as error:
-            self.stop_now(error)
-
-    def _waiting_status(self) -> dict[str, Any]:
-        directory, waiting = self._directory, self._waiting
-        if directory.damage is not None:
-            waiting += tuple(self._link_troubles())
-        elif isinstance(directory.identity.formation, Empty) and not waiting:
-            waiting = ("waiting for the other nodes of the seed list",)
-        shown = waiting_status(
-            node=self._node if directory.old is None else directory.old.node,
-            waiting=waiting,
-            is_damaged=directory.damage is not None,
-        )
-        warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=False)
-        return shown | {"warnings": warnings}
-
-    def _link_troubles(self) -> list[str]:
-        member, status = self._member, self._transport.status
-        told = (
-            status() if member is None else status(lambda peer: member.peers.clock_ms(NodeId(peer)))
-        )
-        if member is not None:
-            told = tuple(map(member.contacts.as_listed, told))
-        links = [link for link in told if link.trouble is not None]
-        if self._member is not None and self._member.contacts.is_listed:
-            # A member looks for members: at an address of `--join` there may have been one that was removed.
-            links = [link for link in links if link.name or link.refusal is not None]
-        return [f"{link.where}: {link.trouble}" for link in links]
-
-    def _warnings(self) -> list[str]:
-        """What this node put aside, and what else a person has to end; not who is away, which has metrics of its own."""
-        is_member = self._member is not None and self._member.contacts.is_listed
-        told = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
-        if self._certificate is not None:
-            told += self._certificate.warnings()
-        if self._member is not None:
-            told += single_node.warnings(self._config.node, self._member.raft.members)
-            told += self._root_key.warnings()
-        if self._member is not None and self._member.has_rotten_bodies():
-            told.append(
-                "small bodies have rotted in this node's catalog: they are put back once a majority serves, or else it "
-                "comes back empty; wait, and check its disk"
-            )
-        if self._member is not None and self._member.raft.is_recovering:
-            names = ", ".join(member.name for member in self._member.raft.members.members)
-            told.append(f"after `sos recover` the first election needs all survivors: {names}")
-        return told
-
-    async def scrape(self) -> bytes:
-        return await self.metrics.scrape(self._link.connections)
-
-    def access_keys(self) -> AccessKeys | None:
-        return None if self._member is None else self.keys
-
-    async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
-        if self._member is None:
-            return None
-        return await self._member.change_requests.ask(document, access_key)
-
-    def scrub_states(self) -> list[dict[str, Any]]:
-        """One row per member; none before the cluster is formed."""
-        return [] if self._member is None else self._member.scrub_states()
-
-    def taken_out(self) -> list[str]:
-        """Whom a person removed; nobody before the cluster is formed."""
-        return [] if self._member is None else self._member.taken_out()
-
-    def start_scrub(self, request: str | None) -> str | None:
-        """Have every node that is connected read all its replicas; the request's id."""
-        return None if self._member is None else self._member.scrubs.start_now(request)

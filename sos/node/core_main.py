@@ -27,6 +27,12 @@ from sos.base.errors import (
 )
 from sos.base.telemetry import log
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
+from sos.cluster.recovery.directory_checks import (
+    OpenDirectory,
+    check_parts,
+    has_catalog,
+    probe_catalog,
+)
 from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
 from sos.config.loader import Config
@@ -64,7 +70,7 @@ def main() -> int:
 def _start_and_run(inheritance: Inheritance) -> int:
     """The exit code. Raises: OSError, MemoryError, Shortage; also while it notes damage, or cleans up."""
     config = inheritance.config
-    opened: startup.OpenDirectory | None = None
+    opened: OpenDirectory | None = None
     try:
         failpoints.arm(config.test.failpoints, test_mode=config.test.enabled)
         clock = node_clock(config.test.clock_file)
@@ -73,10 +79,10 @@ def _start_and_run(inheritance: Inheritance) -> int:
         log.configure(level=config.log.level, node=opened.directory.identity.node, process="core")
         if opened.directory.damage is not None:
             opened = recall(opened, SystemDisk(), config.node.data, clock)
-        elif startup.has_catalog(opened.directory):
-            listed = startup.probe_catalog(opened.directory, will_serve=True)
+        elif has_catalog(opened.directory):
+            listed = probe_catalog(opened.directory, will_serve=True)
             opened = replace(opened, listed=listed)
-        startup.check_parts(opened.directory)
+        check_parts(opened.directory)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(_run(inheritance, opened))
     except (StartRefused, MadeByNewer) as error:
@@ -100,9 +106,7 @@ def _start_and_run(inheritance: Inheritance) -> int:
         return code
 
 
-def _note_damage(
-    config: Config, opened: startup.OpenDirectory, error: StartRefused | FatalStop
-) -> bool:
+def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | FatalStop) -> bool:
     """Whether the next start comes back as a wiped member for this."""
     if error.exit_code != EXIT_DAMAGE or opened.directory.damage is not None:
         return False
@@ -115,7 +119,7 @@ def _note_damage(
     return is_noted
 
 
-async def _run(inheritance: Inheritance, opened: startup.OpenDirectory) -> int:
+async def _run(inheritance: Inheritance, opened: OpenDirectory) -> int:
     clock = node_clock(inheritance.config.test.clock_file)
     disk = TimedDisk(SyncTimes(clock))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)

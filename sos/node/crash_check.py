@@ -12,7 +12,7 @@ from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.scan import scan_running
 
 
-class CrashInquiry:
+class CrashCheck:
     """Not a job of the gateway: the same request may end the next one, too. ``stop``: told of damage."""
 
     def __init__(self, catalog: Path, stop: Callable[[Corruption], None]) -> None:
@@ -20,12 +20,12 @@ class CrashInquiry:
         self._stop = stop
         self._task: asyncio.Task[None] | None = None
 
-    def look(self) -> None:
+    def start_if_needed(self) -> None:
         """A gateway has begun; the supervisor left its mark before that."""
         if (self._task is None or self._task.done()) and check_markers.is_suspect(self._catalog):
-            self._task = asyncio.get_running_loop().create_task(self._read())
+            self._task = asyncio.get_running_loop().create_task(self._scan())
 
-    async def _read(self) -> None:
+    async def _scan(self) -> None:
         log.warning("core.catalog.suspect")
         try:
             await scan_running(self._catalog)

@@ -7,35 +7,23 @@ comes back as a wiped one (``returning``).
 from __future__ import annotations
 
 import os
-import select
 import shutil
-import signal
-from collections.abc import Set
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NoReturn
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import (
     EXIT_DAMAGE,
-    EXIT_DISK,
-    EXIT_SHORT,
-    EXIT_USAGE,
     REJOIN_ADVICE,
     Corruption,
-    MadeByNewer,
     StartRefused,
-    Unavailable,
     is_shortage,
 )
 from sos.base.limits import DEDUPE_ENTRIES
-from sos.catalog.integrity import check_markers
-from sos.catalog.integrity.probe import probe
 from sos.catalog.schema.codec import decode_formation
-from sos.catalog.schema.model import FormationRecord, NodeId
+from sos.catalog.schema.model import FormationRecord
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.environment import COMPACTED_FILE, LmdbError, has_pointer
+from sos.catalog.store.environment import COMPACTED_FILE
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
 from sos.cluster.bootstrap.identity import (
     IDENTITY_NAME,
@@ -46,28 +34,16 @@ from sos.cluster.bootstrap.identity import (
     Formed,
     lock_directory,
 )
+from sos.cluster.recovery.directory_checks import OpenDirectory, is_journal_unused
+from sos.cluster.recovery.directory_checks import check_parts as check_parts  # moved
+from sos.cluster.recovery.directory_checks import has_catalog as has_catalog
 from sos.cluster.recovery.rebuild import load_or_return
 from sos.config.loader import Config, Secrets
-from sos.host.disk import Disk, Lock, is_disk_fault, misplaced
+from sos.host.disk import Disk, is_disk_fault
 from sos.host.disk_sizes import disk_sizes
-from sos.host.process.parent_death import die_with_parent
 from sos.link.path import SOCKET_NAME
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
-
-_PROBE_S_MAX: Final = 60.0
-_SUSPECT_S_MAX: Final = 3600.0  # all of it is read, however large
-_PROBE_BYTES: Final = 4096  # of its answer: a pipe takes so many in one piece
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OpenDirectory:
-    """A locked data directory whose identity counts this start."""
-
-    lock: Lock
-    directory: DataDirectory
-    is_new: bool  # this start made the identity
-    listed: Set[NodeId] | None = None  # the members, as far as its catalog could be asked
 
 
 def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -> OpenDirectory:
@@ -108,17 +84,6 @@ def check_inodes(path: str) -> None:
                 raise
 
 
-def check_parts(directory: DataDirectory) -> None:
-    """Raises: StartRefused when this incarnation has lost what it promised. A successor has nothing yet."""
-    wiped = () if directory.damage is not None else directory.wiped_parts()
-    if wiped:
-        raise StartRefused(
-            f"{', '.join(map(directory.part, wiped))} is missing or of another incarnation, so this node has "
-            f"lost what it promised: {REJOIN_ADVICE}",
-            exit_code=EXIT_DAMAGE,
-        )
-
-
 def remove_unpromised(opened: OpenDirectory, path: str) -> None:
     """Leave nothing of a first start that was refused before the node promised anything to anybody.
 
@@ -148,80 +113,6 @@ def check_root_keys(given: Secrets, record: FormationRecord) -> None:
         )
 
 
-def has_catalog(directory: DataDirectory) -> bool:
-    return has_pointer(Path(directory.part("catalog")))
-
-
-def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> frozenset[NodeId]:
-    """Read the catalog's bones in a child first: on damage LMDB may end its process by a signal.
-
-    ``will_serve``: as for ``probe``. Returns: the members that it lists.
-
-    Forks, without exec: call it before there is a loop, a thread or an open environment. (A fresh
-    interpreter would cost every start 0.3 s of CPU.) Raises: StartRefused.
-    """
-    path = directory.part("catalog")
-    parent = os.getpid()
-    try:
-        reading, writing = os.pipe()
-        child = os.fork()
-    except OSError as error:
-        why = f"no process can be had to read {path}: {error.strerror}"
-        raise StartRefused(why, exit_code=EXIT_SHORT) from error
-    if child == 0:
-        _probe_and_exit(path, writing, parent, will_serve=will_serve)
-    os.close(writing)
-    poller = select.poll()
-    poller.register(reading, select.POLLIN)
-    limit_s = _SUSPECT_S_MAX if check_markers.is_suspect(Path(path)) else _PROBE_S_MAX
-    is_answered = bool(poller.poll(limit_s * 1000))  # its words, or the end of the pipe
-    text = os.read(reading, _PROBE_BYTES).decode(errors="replace") if is_answered else ""
-    os.close(reading)
-    if not is_answered:
-        os.kill(child, signal.SIGKILL)
-    _, status = os.waitpid(child, 0)
-    code = os.waitstatus_to_exitcode(status)
-    if not is_answered:
-        check_markers.clear(Path(path))  # else no start would ever get further
-        raise StartRefused(
-            f"{path}: the disk did not answer within {limit_s:.0f} s", exit_code=EXIT_DISK
-        )
-    if code == -signal.SIGKILL:  # damage ends LMDB by other signals
-        code, text = EXIT_SHORT, "its reader was killed, perhaps for want of memory (see `dmesg`)"
-    if code in (EXIT_DISK, EXIT_SHORT):
-        raise StartRefused(f"{path} cannot be read: {text}", exit_code=code)
-    if code == EXIT_USAGE:
-        raise StartRefused(text)
-    if code != 0:
-        reason = text or f"reading it ended with {code}"
-        raise StartRefused(f"{path} is damaged: {reason}", exit_code=EXIT_DAMAGE)
-    return frozenset(map(NodeId, text.split()))
-
-
-def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -> NoReturn:
-    """The child's whole life; no cleanup of the parent's runs in it."""
-    code = EXIT_DAMAGE
-    try:
-        die_with_parent(parent)
-        os.write(writing, " ".join(probe(path, will_serve=will_serve)).encode())
-        code = 0
-    except MadeByNewer as error:
-        code = error.exit_code
-        os.write(writing, str(error).encode()[:_PROBE_BYTES])
-    except (MemoryError, Unavailable) as error:  # also a lack of address space or reader slots
-        code = EXIT_SHORT
-        os.write(writing, (str(error) or "there is too little memory").encode()[:_PROBE_BYTES])
-    except (Corruption, OSError, LmdbError) as error:
-        if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
-            # A full or failing disk says nothing of what is on it.
-            code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
-        if (refused := misplaced(error)) is not None:
-            code = refused.exit_code
-        os.write(writing, " ".join(str(refused or error).split()).encode()[:_PROBE_BYTES])
-    finally:
-        os._exit(code)
-
-
 def open_log(config: Config, directory: DataDirectory, *, disk: Disk) -> FileJournal:
     """The journal of this incarnation. Raises: StartRefused when it is damaged."""
     sizes = disk_sizes(config)
@@ -233,11 +124,6 @@ def open_log(config: Config, directory: DataDirectory, *, disk: Disk) -> FileJou
         kept_bytes_min=sizes.journal_kept_min,
         kept_bytes_max=sizes.journal_kept_max,
     )
-
-
-def is_unused(journal: FileJournal) -> bool:
-    """Whether this incarnation took no entry and no vote yet."""
-    return journal.last_index <= 1 and journal.getCurrentTerm() == 0
 
 
 def open_catalog(
@@ -253,7 +139,7 @@ def open_catalog(
             return CatalogStore.open(path, dedupe_entries=dedupe_entries)
         except (Corruption, FileNotFoundError) as error:
             raise StartRefused(f"{path} is damaged: {error}", exit_code=EXIT_DAMAGE) from error
-    if not is_unused(journal):
+    if not is_journal_unused(journal):
         raise StartRefused(
             f"{path} is empty, but the journal beside it is not: this node has lost its catalog: "
             f"{REJOIN_ADVICE}",

@@ -16,13 +16,13 @@ from sos.cluster.health.under_replication import StartJob
 from sos.cluster.membership.join_candidates import Newcomer
 from sos.raft.members import Member
 
-_AGAIN_S: Final = 10.0  # after a member has answered
+_PROBE_PERIOD_S: Final = 10.0  # after a member has answered
 _FAILURES_MIN: Final = 4  # in a row: a gateway that starts again is no trouble
 
 
 @dataclass(slots=True)
 class _Probe:
-    trouble: str | None = ""  # None: it has answered
+    error: str | None = ""  # None: it has answered
     is_running: bool = False
     has_answered: bool = False  # ever
     failures: int = 0
@@ -35,54 +35,56 @@ class Reach:
     def __init__(self, start_job: StartJob, clock: Clock) -> None:
         self._start_job = start_job
         self._clock = clock
-        self._probes: dict[Newcomer, _Probe] = {}
-        self._of_members: dict[Member, _Probe] = {}
+        self._learner_probes: dict[Newcomer, _Probe] = {}
+        self._member_probes: dict[Member, _Probe] = {}
 
     def update(self, learners: Mapping[NodeId, Newcomer]) -> None:
         """Ask those of ``learners`` that have not answered, and forget all others."""
-        self._probes = {one: self._probes.get(one) or _Probe() for one in learners.values()}
-        for learner, probe in self._probes.items():
-            if probe.trouble is not None and not probe.is_running:
-                self._ask("try_out", learner, probe)
+        self._learner_probes = {
+            one: self._learner_probes.get(one) or _Probe() for one in learners.values()
+        }
+        for learner, probe in self._learner_probes.items():
+            if probe.error is not None and not probe.is_running:
+                self._send_probe("try_out", learner, probe)
 
-    def watch(self, members: Iterable[Member]) -> None:
+    def probe_members(self, members: Iterable[Member]) -> None:
         """Ask ``members``, which run, at once and then now and then; and forget all others."""
         now = self._clock.monotonic()
-        self._of_members = {one: self._of_members.get(one) or _Probe() for one in members}
-        for member, probe in self._of_members.items():
+        self._member_probes = {one: self._member_probes.get(one) or _Probe() for one in members}
+        for member, probe in self._member_probes.items():
             if now >= probe.due_at and not probe.is_running:
-                self._ask("ping", member, probe)
+                self._send_probe("ping", member, probe)
 
-    def _ask(self, job: str, whom: Newcomer | Member, probe: _Probe) -> None:
+    def _send_probe(self, job: str, target: Newcomer | Member, probe: _Probe) -> None:
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             probe.is_running = False
             if is_done:
-                probe.trouble, probe.failures, probe.has_answered = None, 0, True
-                probe.due_at = self._clock.monotonic() + _AGAIN_S
+                probe.error, probe.failures, probe.has_answered = None, 0, True
+                probe.due_at = self._clock.monotonic() + _PROBE_PERIOD_S
             else:
-                probe.trouble = str(values["error"]).removeprefix("PeerUnreachable: ")
+                probe.error = str(values["error"]).removeprefix("PeerUnreachable: ")
                 probe.failures += 1
 
-        arguments = {"node": whom.node, "address": whom.blob_address}
+        arguments = {"node": target.node, "address": target.blob_address}
         probe.is_running = self._start_job(job, arguments, ended) is not None
 
     def unreached(self) -> dict[NodeId, str]:
         """Learners that have not answered, and why; empty while the first question is under way."""
         return {
-            one.node: probe.trouble
-            for one, probe in self._probes.items()
-            if probe.trouble is not None
+            one.node: probe.error
+            for one, probe in self._learner_probes.items()
+            if probe.error is not None
         }
 
-    def tried(self) -> tuple[NodeId, ...]:
+    def confirmed_members(self) -> tuple[NodeId, ...]:
         """Members that have answered at least once since this node hears them."""
-        probes = self._of_members.items()
+        probes = self._member_probes.items()
         return tuple(NodeId(one.node) for one, probe in probes if probe.has_answered)
 
-    def closed(self) -> dict[str, str]:
+    def failing_ports(self) -> dict[str, str]:
         """The blob addresses of members that do not answer, and why."""
         return {
-            one.blob_address: probe.trouble or ""
-            for one, probe in self._of_members.items()
+            one.blob_address: probe.error or ""
+            for one, probe in self._member_probes.items()
             if probe.failures >= _FAILURES_MIN
         }

@@ -1,41 +1,53 @@
-"""The table of members: what the leader knows of each, as it is shared and as `sos status` shows it."""
+"""Builds the leader's view of each member, and the status table that the leader sends out."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import NodeId
+from sos.cluster.health.stalls import leader_warnings
+from sos.cluster.health.status_types import (
+    LeaderTable,
+    MemberStatus,
+    ResyncProgress,
+    SnapshotDownload,
+    WaitingNode,
+)
+from sos.cluster.local_member import LocalMember
 from sos.cluster.membership.decommission import owes_only_lost
 from sos.cluster.membership.join_candidates import Newcomer
 from sos.cluster.schedulers.resync import MemberView
-from sos.raft.members import Member as RaftMember
+from sos.raft.members import Member
 
-if TYPE_CHECKING:
-    from sos.node.replica import Member
-
-# Behind the commit index: a moment of writes, not a backlog. Enough to begin a resync, not to be called in sync.
+# A member within this many entries of the commit index only trails the current writes. That is
+# close enough to start a resync, but not to count as in sync.
 _CAUGHT_UP_ENTRIES: Final = 2000
 
 
-def member_views(member: Member) -> list[MemberView]:
-    """What this node knows of the copies of each member and learner; owed counts are the catalog's."""
+def reporting_members(member: LocalMember) -> list[Member]:
+    """Return the members that have a fresh report, including this node."""
+    return [row for row in member.raft.members.members if member.peers.report(NodeId(row.node))]
+
+
+def member_views(member: LocalMember) -> list[MemberView]:
+    """Return the replication state of each member and learner, from reports and the catalog."""
     connected = {*member.connected(), member.node}
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
     learners = [node for node in member.driver.learners if node not in listed]
     others = frozenset((*listed, *learners))
-    beyond = member.risks.beyond
+    unreachable = member.risks.beyond
     views = []
     with member.store.view() as view:
-        # What a member misses is kept in mind from its list entry on, once that is applied.
-        owing = {row.node for row in view.members()}
+        # The catalog tracks a member's missing replicas once the entry that adds it is applied.
+        tracked = {row.node for row in view.members()}
         for node in (*listed, *learners):
             report = member.peers.report(node)
-            copies = view.member_copies(node)
+            counts = view.member_copies(node)
             applied = -1 if report is None else report.applied_index
-            owed = 0 if copies is None else copies.blobs_owed
-            oldest = view.owed(node, limit=1) if owed else []
+            missing = 0 if counts is None else counts.blobs_owed
+            oldest = view.owed(node, limit=1) if missing else []
             views.append(
                 MemberView(
                     node=node,
@@ -44,79 +56,95 @@ def member_views(member: Member) -> list[MemberView]:
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
                     is_up_to_date=member.peers.is_up_to_date(node),
                     doubt=-1 if report is None else report.doubt,
-                    blobs_owed=owed,
-                    bytes_owed=0 if copies is None else copies.bytes_owed,
+                    blobs_owed=missing,
+                    bytes_owed=0 if counts is None else counts.bytes_owed,
                     owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
                     owes_only_lost=owes_only_lost(
                         view,
                         node,
-                        owed,
+                        missing,
                         others=others,
-                        lost=None if beyond is None else beyond.lost,
+                        lost=None if unreachable is None else unreachable.lost,
                     ),
                     is_disk_low=report is not None and report.is_disk_low,
-                    since_index=None if copies is None else copies.since_index,
-                    is_listed=node in listed and node in owing,
+                    since_index=None if counts is None else counts.since_index,
+                    is_listed=node in listed and node in tracked,
                 )
             )
     return views
 
 
-def member_rows(member: Member, views: list[MemberView]) -> list[dict[str, Any]]:
-    """The leader's table, as `sos status` shows it."""
-    by_node: dict[NodeId, Newcomer | RaftMember] = {**member.driver.learners}
+def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
+    """Build the table that this node, as the leader, sends to its peers."""
+    return LeaderTable(
+        members=member_rows(member, views),
+        acknowledged_index=member.raft.acknowledged_index,
+        waiting=waiting_nodes(member),
+        warnings=leader_warnings(member),
+        risk=list(member.risks.shown),
+    )
+
+
+def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStatus]:
+    """Return one status row for each of ``views``."""
+    by_node: dict[NodeId, Newcomer | Member] = {**member.driver.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
-    rows = []
-    for view in views:
-        listed = by_node[view.node]
-        report = member.peers.report(view.node)
-        disk = member.peers.disk(view.node)
-        copy = member.peers.catalog_copy(view.node)
-        is_compared = member.catch_up.is_compared(view)
-        rows.append(
-            {
-                "name": listed.name,
-                "node": view.node,
-                "address": listed.address,
-                "s3": listed.s3_address,
-                "reachable": view.is_connected,
-                "untried": member.cuts.untried.get(view.node),
-                "voter": view.is_listed,
-                "leaving": isinstance(listed, RaftMember) and listed.leaving,
-                "applied_index": None if report is None else report.applied_index,
-                "in_sync": member.catch_up.is_in_sync(view),
-                "blobs_owed": view.blobs_owed if is_compared else None,
-                "bytes_owed": view.bytes_owed if is_compared else None,
-                "eta_s": member.catch_up.eta_s(view.node) if copy is None else copy.eta_s,
-                "catalog_copy": None if copy is None else copy._asdict(),
-                "resync": member.catch_up.resync(view.node),
-                "disk_low": view.is_disk_low,
-                "free_bytes": None if report is None else report.free_bytes,
-                "disk_full": disk is not None and disk.is_full,
-                "disk_old": disk is not None and disk.is_old,
-                "sync_ms": None if disk is None or disk.sync_s is None else disk.sync_s * 1000,
-                "version": None if report is None else report.version,
-                "level": None if report is None else report.level,
-                "settings": None if report is None else report.settings,
-            }
-        )
-    return rows
+    return [_member_row(member, view, by_node[view.node]) for view in views]
 
 
-def waiting_rows(member: Member) -> list[dict[str, Any]]:
-    """Nodes that wait for `sos member add`, and are in no other row."""
+def _member_row(member: LocalMember, view: MemberView, listed: Newcomer | Member) -> MemberStatus:
+    report = member.peers.report(view.node)
+    disk = member.peers.disk(view.node)
+    snapshot = member.peers.catalog_copy(view.node)
+    is_compared = member.catch_up.is_compared(view)
+    return MemberStatus(
+        name=listed.name,
+        node=view.node,
+        address=listed.address,
+        s3=listed.s3_address,
+        reachable=view.is_connected,
+        untried=member.partitions.untried.get(view.node),
+        voter=view.is_listed,
+        leaving=isinstance(listed, Member) and listed.leaving,
+        applied_index=None if report is None else report.applied_index,
+        in_sync=member.catch_up.is_in_sync(view),
+        blobs_owed=view.blobs_owed if is_compared else None,
+        bytes_owed=view.bytes_owed if is_compared else None,
+        eta_s=member.catch_up.eta_s(view.node) if snapshot is None else snapshot.eta_s,
+        catalog_copy=None if snapshot is None else SnapshotDownload(*snapshot),
+        resync=_resync_progress(member, view.node),
+        disk_low=view.is_disk_low,
+        free_bytes=None if report is None else report.free_bytes,
+        disk_full=disk is not None and disk.is_full,
+        disk_old=disk is not None and disk.is_old,
+        sync_ms=None if disk is None or disk.sync_s is None else disk.sync_s * 1000,
+        version=None if report is None else report.version,
+        level=None if report is None else report.level,
+        settings=None if report is None else dict(report.settings),
+    )
+
+
+def _resync_progress(member: LocalMember, node: NodeId) -> ResyncProgress | None:
+    values = member.catch_up.resync(node)
+    if values is None:
+        return None
+    # The values come from another node's gateway, whose release may not report all of them.
+    return ResyncProgress(
+        **{name: value for name, value in values.items() if isinstance(value, int)}
+    )
+
+
+def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
+    """Return the nodes that wait for `sos member add` and are not learners yet."""
     return [
-        {
-            "name": newcomer.name,
-            "node": node,
-            "address": newcomer.address,
-            "s3": newcomer.s3_address,
-            "reachable": True,
-            "voter": False,
-            "in_sync": False,
-            "version": newcomer.version,
-            "level": newcomer.level,
-        }
-        for node, newcomer in member.contacts.strangers().items()
+        WaitingNode(
+            name=candidate.name,
+            node=node,
+            address=candidate.address,
+            s3=candidate.s3_address,
+            version=candidate.version,
+            level=candidate.level,
+        )
+        for node, candidate in member.contacts.strangers().items()
         if node not in member.driver.learners
     ]

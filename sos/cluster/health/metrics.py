@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from math import nan
 from pathlib import Path
 from typing import Any, Final
 
 from sos import __version__
 from sos.base.telemetry import Metrics, render
-from sos.cluster.health.status import all_warnings, leaders_risk, leaders_rows
+from sos.cluster.health.status import all_warnings, leader_rows, under_replication
+from sos.cluster.health.status_types import MemberStatus
+from sos.cluster.local_member import LocalMember
 from sos.link.server import Connection
-from sos.node.replica import Member
 
 _GATEWAY_S_MAX: Final = 1.0  # a gateway that is slower is left out of this scrape
-_REST_S: Final = 0.1  # between two scrapes: one takes up to 15 ms of the loop of Raft
+_SCRAPE_INTERVAL_S_MIN: Final = (
+    0.1  # between two scrapes: one takes up to 15 ms of the loop of Raft
+)
 
 
 class CoreMetrics:
@@ -26,30 +30,33 @@ class CoreMetrics:
         self._metrics = Metrics()
         self._lost_gateways = self._metrics.counter(
             "sos_gateways_lost",
-            "Gateways that ended under their core, and with them their requests",
+            "Gateways that exited while the core was running, dropping their requests",
         )
         self._count = 0
         self._scraping = asyncio.Lock()
-        self._page, self._page_of = b"", 0  # the last one, and of which scrape
+        self._page, self._page_scrape = b"", 0  # the last one, and of which scrape
         self._next_s = 0.0
         self._waiting: dict[tuple[int, Connection], asyncio.Future[list[Any]]] = {}
 
-    def observe(self, member: Member, warnings: Callable[[], list[str]]) -> None:
+    def observe(self, member: LocalMember, warnings: Callable[[], list[str]]) -> None:
         """Read the member's numbers when asked. ``warnings``: those of its process, as for ``formed_status``."""
         self._metrics.gauge(
-            "sos_warnings", "Warnings of this node, but for links that are down: `sos doctor` there tells them",
+            "sos_warnings",
+            "Warnings on this node, excluding failed connections; `sos doctor` lists them",
             lambda: len(all_warnings(member, warnings())),
-        )  # fmt: skip
+        )
         self._observe_raft(member)
         self._observe_members(member)
         self._observe_risk(member)
         self._observe_storage(member)
         self._metrics.gauges(
-            "sos_build_info", "1, labelled with the version", ("version",),
+            "sos_build_info",
+            "1, labelled with the version",
+            ("version",),
             lambda: [((__version__,), 1.0)],
-        )  # fmt: skip
+        )
 
-    def _observe_raft(self, member: Member) -> None:
+    def _observe_raft(self, member: LocalMember) -> None:
         raft, proposer = member.raft, member.proposer
         gauge = self._metrics.gauge
         gauge("sos_raft_term", "Raft term; each election raises it", lambda: raft.term)
@@ -57,55 +64,51 @@ class CoreMetrics:
         gauge("sos_raft_has_leader", "1 while a leader is known", lambda: member.leader is not None)
         gauge("sos_raft_commit_index", "Committed log index", lambda: raft.commit_index)
         gauge("sos_raft_applied_index", "Applied log index", lambda: raft.applied_index)
-        gauge("sos_core_ticks", "Turns of Raft since the start", lambda: member.ticks)
-        gauge("sos_core_tick_lag_seconds", "How late they came, in all", lambda: member.tick_lag_s)
-        gauge("sos_core_queue", "Operations that wait for an entry", lambda: proposer.waiting)
+        gauge(
+            "sos_core_ticks", "Raft ticks since the core started", lambda: member.ticker.tick_count
+        )
+        gauge(
+            "sos_core_tick_lag_seconds",
+            "Total delay of Raft ticks",
+            lambda: member.ticker.total_lag_s,
+        )
+        gauge("sos_core_queue", "Operations queued for a log entry", lambda: proposer.waiting)
         gauge(
             "sos_core_operations", "Operations put into entries", lambda: proposer.operations_count
         )
         gauge("sos_core_entries", "Entries proposed", lambda: proposer.entries_count)
         barriers = self._metrics.histogram(
-            "sos_barrier_seconds", "Read barriers that passed, until their index was applied here"
+            "sos_barrier_seconds", "Duration of successful read barriers, including the local apply"
         )
         member.barriers.on_passed = barriers.observe
         commits = self._metrics.histogram(
-            "sos_commit_seconds", "Entries that this leader proposed, until they were applied here"
+            "sos_commit_seconds", "Time from proposing an entry to applying it on the leader"
         )
         proposer.on_committed = commits.observe
 
-    def _observe_members(self, member: Member) -> None:
-        """The leader's table. A node that is cut off has none: to it every healthy member would be unreachable."""
-        kept: tuple[int, list[dict[str, Any]]] = (-1, [])
+    def _observe_members(self, member: LocalMember) -> None:
+        """Register one gauge per column of the leader's table.
 
-        def column(name: str, field: str, help_text: str) -> None:
-            def read() -> Iterable[tuple[tuple[str, ...], float]]:
-                nonlocal kept
-                if kept[0] != self._count:  # one table for all columns of a scrape
-                    # Of two incarnations of a name the one that is a member counts: a series is written once.
-                    rows = sorted(leaders_rows(member) or [], key=lambda row: bool(row["voter"]))
-                    by_name = {row["name"]: row | _left(row) | _unheard(row) for row in rows}
-                    kept = (self._count, list(by_name.values()))
-                told = [(r["name"], r.get(field)) for r in kept[1]]  # an older leader tells less
-                return [((name,), float(value)) for name, value in told if value is not None]
+        A partitioned node exports no rows, because it would call every healthy member unreachable.
+        """
+        cached: tuple[int, list[MemberStatus]] = (-1, [])
 
-            self._metrics.gauges(name, help_text, ("member",), read)
+        def rows() -> list[MemberStatus]:
+            nonlocal cached
+            if cached[0] != self._count:  # All columns of one scrape use the same table.
+                # A name can have two incarnations but only one series, so the voter is kept.
+                ordered = sorted(leader_rows(member) or [], key=lambda row: row.voter)
+                cached = (self._count, list({row.name: row for row in ordered}.values()))
+            return cached[1]
 
-        column("sos_member_reachable", "reachable", "1: the leader has a connection to it")
-        column("sos_member_in_sync", "in_sync", "1: it holds every acknowledged write")
-        column("sos_member_applied_index", "applied_index", "Log index it applied")
-        column("sos_member_blobs_owed", "blobs_owed", "Replicas it still has to get")
-        column("sos_member_bytes_owed", "bytes_owed", "Bytes of these replicas")
-        column("sos_member_resync_blobs_left", "blobs_left", "Of its running resync; an estimate")
-        column("sos_member_resync_bytes_left", "bytes_left", "Bytes of these blobs")
-        column("sos_member_catalog_bytes_left", "catalog_left", "Of the copy that it gets")
-        column("sos_member_eta_seconds", "eta_s", "Rest of that copy or resync at the present rate")
-        column("sos_member_disk_low", "disk_low", "1: below its disk reserve")
-        column(
-            "sos_member_disk_full", "disk_full", "1: it takes no log entries until there is space"
-        )
-        column("sos_member_disk_free_bytes", "free_bytes", "Free bytes of its data disk")
+        def samples(read: _Column) -> Iterable[tuple[tuple[str, ...], float]]:
+            values = [(row.name, read(row)) for row in rows()]
+            return [((name,), float(value)) for name, value in values if value is not None]
 
-    def _observe_risk(self, member: Member) -> None:
+        for name, help_text, read in _MEMBER_GAUGES:
+            self._metrics.gauges(name, help_text, ("member",), partial(samples, read))
+
+    def _observe_risk(self, member: LocalMember) -> None:
         """No sample while it is not known."""
 
         def count(name: str, help_text: str, known: Callable[[], int | None]) -> None:
@@ -116,19 +119,22 @@ class CoreMetrics:
             self._metrics.gauges(name, help_text, (), read)
 
         count(
-            "sos_blobs_at_risk", "Blobs with fewer copies within reach than a write quorum",
-            lambda: leaders_risk(member).blobs_at_risk,
-        )  # fmt: skip
+            "sos_blobs_at_risk",
+            "Blobs with fewer reachable replicas than a write quorum",
+            lambda: under_replication(member).blobs_at_risk,
+        )
         count(
-            "sos_unreachable_blobs", "Blobs of which no member within reach has a copy",
-            lambda: leaders_risk(member).unreachable_blobs,
-        )  # fmt: skip
+            "sos_unreachable_blobs",
+            "Blobs with no reachable replica",
+            lambda: under_replication(member).unreachable_blobs,
+        )
         count(
-            "sos_damaged_blobs", "Blobs of which no member has a good copy",
+            "sos_damaged_blobs",
+            "Blobs with no intact replica on any member",
             lambda: member.scrubs.damaged_blobs,
-        )  # fmt: skip
+        )
 
-    def _observe_storage(self, member: Member) -> None:
+    def _observe_storage(self, member: LocalMember) -> None:
         gauge, disk = self._metrics.gauge, member.disk
 
         def counter_of(field: str) -> Callable[[], float]:
@@ -140,27 +146,35 @@ class CoreMetrics:
 
         gauge("sos_disk_free_bytes", "Free bytes of the data disk", lambda: disk.free_bytes)
         gauge("sos_disk_total_bytes", "Size of the data disk", lambda: disk.total_bytes)
-        gauge("sos_disk_low", "1: below the reserve, new writes are refused", lambda: disk.is_low)
+        gauge("sos_disk_low", "1 if free space is below the reserve", lambda: disk.is_low)
         gauge(
             "sos_disk_full",
-            "1: no log entries are taken until there is space",
+            "1 if there is no space for log entries",
             lambda: disk.is_full,
         )
-        syncs = self._metrics.histogram("sos_journal_sync_seconds", "Syncs of journal and vote")
+        syncs = self._metrics.histogram(
+            "sos_journal_sync_seconds", "Duration of journal and vote syncs"
+        )
         member.sync_times.observe = syncs.observe
-        gauge("sos_journal_last_sync_seconds", "The last of them", lambda: member.sync_times.last_s)
+        gauge(
+            "sos_journal_last_sync_seconds",
+            "Duration of the last journal or vote sync",
+            lambda: member.sync_times.last_s,
+        )
         gauge("sos_catalog_buckets", "Buckets", counter_of("bucket_count"))
         gauge("sos_catalog_objects", "Objects", counter_of("object_count"))
         gauge("sos_catalog_object_bytes", "Bytes of all objects", counter_of("size_bytes"))
-        gauge("sos_catalog_blobs", "Blobs that objects name", counter_of("blob_count"))
+        gauge("sos_catalog_blobs", "Blobs that objects refer to", counter_of("blob_count"))
         gauge(
-            "sos_catalog_file_bytes", "Bytes of the catalog's file",
+            "sos_catalog_file_bytes",
+            "Bytes of the catalog's file",
             lambda: _file_bytes(member.data / "catalog"),
-        )  # fmt: skip
+        )
         gauge(
-            "sos_journal_file_bytes", "Bytes of the journal's files",
+            "sos_journal_file_bytes",
+            "Bytes of the journal's files",
             lambda: _file_bytes(member.data / "journal"),
-        )  # fmt: skip
+        )
 
     async def scrape(self, gateways: Iterable[Connection]) -> bytes:
         """The whole node in Prometheus' text format, as it was at some moment after this call. Who ask together share one page.
@@ -169,11 +183,11 @@ class CoreMetrics:
         """
         loop, asked_after = asyncio.get_running_loop(), self._count
         async with self._scraping:
-            if self._page_of <= asked_after:
+            if self._page_scrape <= asked_after:
                 await asyncio.sleep(self._next_s - loop.time())
                 self._page = await self._scrape(gateways)
-                self._page_of = self._count
-                self._next_s = loop.time() + _REST_S
+                self._page_scrape = self._count
+                self._next_s = loop.time() + _SCRAPE_INTERVAL_S_MIN
             return self._page
 
     async def _scrape(self, gateways: Iterable[Connection]) -> bytes:
@@ -206,21 +220,51 @@ class CoreMetrics:
             self._waiting.pop(key).cancel()
 
 
-def _left(row: dict[str, Any]) -> dict[str, int]:
-    """What a member owes is not known before its comparison has ended, and that copies as it goes."""
-    if (copy := row.get("catalog_copy")) and copy["bytes_total"]:
-        return {"catalog_left": copy["bytes_total"] - copy["bytes_done"]}
-    now = row.get("resync")
-    if not now:
-        return {}
-    return {
-        f"{what}_left": now[f"{what}_total"] - now[f"{what}_done"] for what in ("blobs", "bytes")
-    }
+def _resync_blobs_left(row: MemberStatus) -> int | None:
+    """Estimate the rest of a resync. Unlike ``blobs_owed``, it is known during a comparison."""
+    if row.resync is None or _snapshot_bytes_left(row) is not None:
+        return None
+    return row.resync.blobs_total - row.resync.blobs_done
 
 
-def _unheard(row: dict[str, Any]) -> dict[str, None]:
-    """The table says false of a disk that the leader knows nothing of."""
-    return dict.fromkeys(("disk_low", "disk_full")) if row.get("free_bytes") is None else {}
+def _resync_bytes_left(row: MemberStatus) -> int | None:
+    if row.resync is None or _snapshot_bytes_left(row) is not None:
+        return None
+    return row.resync.bytes_total - row.resync.bytes_done
+
+
+def _snapshot_bytes_left(row: MemberStatus) -> int | None:
+    download = row.catalog_copy
+    if download is None or not download.bytes_total:
+        return None
+    return download.bytes_total - download.bytes_done
+
+
+_Column = Callable[[MemberStatus], float | None]
+# The name, help text and value of each per-member gauge. A value of None exports no sample. The
+# disk flags are False for a member that has not reported, so they depend on ``free_bytes``.
+_MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
+    ("sos_member_reachable", "1 if the leader is connected to the member", lambda r: r.reachable),
+    ("sos_member_in_sync", "1 if the member holds every acknowledged write", lambda r: r.in_sync),
+    ("sos_member_applied_index", "Log index that the member applied", lambda r: r.applied_index),
+    ("sos_member_blobs_owed", "Replicas that the member is missing", lambda r: r.blobs_owed),
+    ("sos_member_bytes_owed", "Bytes of the member's missing replicas", lambda r: r.bytes_owed),
+    ("sos_member_resync_blobs_left", "Estimated blobs left in the resync", _resync_blobs_left),
+    ("sos_member_resync_bytes_left", "Estimated bytes left in the resync", _resync_bytes_left),
+    ("sos_member_catalog_bytes_left", "Bytes left in the snapshot download", _snapshot_bytes_left),
+    ("sos_member_eta_seconds", "Time left in the snapshot download or resync", lambda r: r.eta_s),
+    (
+        "sos_member_disk_low",
+        "1 if the member's free space is below its reserve",
+        lambda r: None if r.free_bytes is None else r.disk_low,
+    ),
+    (
+        "sos_member_disk_full",
+        "1 if the member has no space for log entries",
+        lambda r: None if r.free_bytes is None else r.disk_full,
+    ),
+    ("sos_member_disk_free_bytes", "Free bytes on the member's data disk", lambda r: r.free_bytes),
+)
 
 
 def _file_bytes(directory: Path) -> float:

@@ -1,42 +1,42 @@
-"""What waits or stands still although barriers pass, so that every node is ready. The leader tells it to all."""
+"""The leader's warnings about problems that readiness checks miss, because barriers still pass."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NO_WRITES_WORDS
 from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
 from sos.catalog.schema.model import NodeId
+from sos.cluster.local_member import LocalMember
 
-if TYPE_CHECKING:
-    from sos.node.replica import Member
-
-# More than one operation can account for, which waits until its deadline and is remembered as long.
-_NO_WRITES_S: Final = 2.5 * COMMIT_S_MAX
+# One failed operation counts as a stall for two commit deadlines: it waits for one, and the
+# proposer remembers the failure for another. This threshold is above that.
+_WRITE_STALL_S: Final = 2.5 * COMMIT_S_MAX
 
 
-def leaders_warnings(leader: Member) -> list[str]:
-    """All that a node which leads tells the others: what newcomers wait for, cuts, and what stands still."""
+def leader_warnings(leader: LocalMember) -> list[str]:
+    """Return the warnings about learners, partitions and stalls that all nodes show."""
     return [
         *leader.driver.warnings,
-        *leader.cuts.warnings,
+        *leader.partitions.warnings,
         *leader.catch_up.warnings(),
-        *_of_writes(leader),
-        *_of_disks(leader),
+        *_write_stall_warnings(leader),
+        *_hung_disk_warnings(leader),
     ]
 
 
-def _of_writes(leader: Member) -> list[str]:
+def _write_stall_warnings(leader: LocalMember) -> list[str]:
     stalled_s = leader.proposer.stalled_s
-    if stalled_s < _NO_WRITES_S:
+    if stalled_s < _WRITE_STALL_S:
         return []
     return [f"the leader {leader.node.partition('@')[0]} {NO_WRITES_WORDS} for {stalled_s:.0f} s"]
 
 
-def _of_disks(leader: Member) -> list[str]:
+def _hung_disk_warnings(leader: LocalMember) -> list[str]:
     return [
-        f"a gateway of {one.name} has waited for its disk for over {BLOB_DURABLE_S_MAX:.0f} s, and bodies above 16 KiB wait with "
-        "it: look at dmesg there, and at what else uses that disk; if the disk is well, restart that node"
-        for one in leader.raft.members.members
-        if (disk := leader.peers.disk(NodeId(one.node))) is not None and disk.is_hung
+        f"a gateway of {row.name} has waited for its disk for over {BLOB_DURABLE_S_MAX:.0f} s, "
+        "which delays bodies above 16 KiB: check dmesg and other users of the disk on that "
+        "machine; if the disk is healthy, restart that node"
+        for row in leader.raft.members.members
+        if (disk := leader.peers.disk(NodeId(row.node))) is not None and disk.is_hung
     ]

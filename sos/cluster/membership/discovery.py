@@ -20,6 +20,7 @@ from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages
+from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.membership.join_candidates import Newcomer, Newcomers
 from sos.cluster.membership.own_address import OwnAddress
 from sos.cluster.membership.promotion import Absent
@@ -164,15 +165,15 @@ class Contacts:
         disks = {peer.partition("@")[0]: peers.disk(NodeId(peer)) for peer in connected}
         sound = {name for name, disk in disks.items() if disk is None or not disk.is_old}
         leader = None if raft.leader is None else NodeId(raft.leader)
-        table = (peers.table(leader) if leader in connected else None) or {}
-        rows, acknowledged = table.get("members"), table.get("acknowledged_index")
-        are_rows = isinstance(rows, list) and all(isinstance(row, dict) for row in rows)
+        table = (peers.table(leader) if leader in connected else None) or LeaderTable()
         return Standing(
             accusers=frozenset(accusers & names),
             follows_majority=self._follows_majority(),
             applied_index=raft.applied_index,
-            acknowledged_index=raft.acknowledged_index if raft.is_leader else acknowledged,
-            rows=rows if are_rows and rows else (),
+            acknowledged_index=raft.acknowledged_index
+            if raft.is_leader
+            else table.acknowledged_index,
+            rows=table.members or (),
             others=frozenset((sound | accusers) & names),
             majority=raft.members.majority,
         )

@@ -70,6 +70,7 @@ class ChangeRequests:
         told_leader: Callable[[], NodeId | None] = lambda: None,
         running: Callable[[], MemberList],
         who_answers: Callable[[Resolved], Awaitable[str | None]],
+        is_valid_root: Callable[[str], bool] = lambda _: True,
     ) -> None:
         """``removed``: this node's own id once it was removed: it has no leader that could say so.
 
@@ -87,7 +88,7 @@ class ChangeRequests:
         self._waiting: dict[int, Answered] = {}
         self._count = 0
         # Asked on the leader: the node that took the request may not know of a revocation.
-        self.is_valid_root: Callable[[str], bool] = lambda _: True
+        self._is_valid_root = is_valid_root
 
     async def ask(self, document: object, access_key: str = "") -> dict[str, Any]:
         """What the leader says of a change, as the admin listener tells it. Raises: ValueError.
@@ -188,7 +189,7 @@ class ChangeRequests:
         def passed(index: int | None) -> None:
             if index is None or not self._raft.is_leader:
                 answered(_NO_LEADER)
-            elif not self.is_valid_root(access_key):
+            elif not self._is_valid_root(access_key):
                 answered(_REVOKED)
             else:
                 answered(self._changes.ask(change, self._situation()))

@@ -1,85 +1,84 @@
-"""Others went on after a `sos recover`: what a node does that hears of it (protocols.md 1.4; decisions 81, 82)."""
+"""Fences a node that a forced recovery has left behind in an earlier epoch.
+
+See docs/internals/recovery.md.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from sos.base.errors import EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.telemetry import log
 from sos.cluster.bootstrap.identity import DataDirectory, left_behind_words
-from sos.node.startup import is_unused
+from sos.cluster.local_member import LocalMember
+from sos.cluster.recovery.directory_checks import is_journal_unused
 from sos.raft.epochs import count_of
-from sos.raft.log.journal import FileJournal
-from sos.raft.transport.node_transport import NodeTransport
-
-if TYPE_CHECKING:
-    from sos.node.replica import Member
 
 
-def end_left_behind(
+def stop_left_behind(
     directory: DataDirectory, epoch: int, *, data: str, stop: Callable[[BaseException], None]
 ) -> None:
-    """What this node could still acknowledge, with others like it, the cluster would not have; so it ends, and its
-    next starts are refused until a person decides."""
+    """Stop this node, and make it refuse to start until an operator intervenes.
+
+    Nodes that were left behind could otherwise form a quorum of their own, and acknowledge writes
+    that the recovered cluster never sees.
+    """
     try:
         directory.write_left_behind(epoch)
-    except (StartRefused, FatalStop) as error:  # it will hear of it again
+    except (StartRefused, FatalStop) as error:  # The next start will learn of the epoch again.
         log.error("core.left_behind.unsaved", why=str(error))
     stop(FatalStop(left_behind_words(data), exit_code=EXIT_REMOVED))
 
 
-class LaterEpochs:
-    """Of one formed node; the transport tells who goes on without it."""
+class EpochFence:
+    """Decides what a formed node does when the transport meets a peer from a later epoch."""
 
     def __init__(
         self,
-        member: Member,
+        member: LocalMember,
         *,
         directory: DataDirectory,
-        journal: FileJournal,
-        transport: NodeTransport,
         data: str,
-        stop: Callable[[BaseException], None],
+        refresh_member_list: Callable[[], None],
     ) -> None:
         self._member = member
         self._directory = directory
-        self._journal = journal
-        self._transport = transport
         self._data = data
-        self._stop = stop
-        self._decision: asyncio.Task[None] | None = None
+        self._refresh_member_list = refresh_member_list
+        self._check: asyncio.Task[None] | None = None
 
     @property
-    def are_in_doubt(self) -> bool:
-        """Whether this node may have stayed behind: what it acknowledges now, the cluster might not have."""
-        return self._decision is not None
+    def is_checking(self) -> bool:
+        """Whether this node may have been left behind, and so must not accept writes."""
+        return self._check is not None
 
-    def heard(self, epoch: int, by: str) -> None:
-        """As far as this node's log tells, member ``by`` goes on in ``epoch`` without it."""
-        if self._decision is None:
-            self._decision = asyncio.get_running_loop().create_task(self._decide(epoch, by))
+    def on_later_epoch(self, epoch: int, peer: str) -> None:
+        """Start a check, because ``peer`` runs in ``epoch`` and is a member by the local log."""
+        if self._check is None:
+            self._check = asyncio.get_running_loop().create_task(self._decide(epoch, peer))
 
-    async def _decide(self, epoch: int, by: str) -> None:
-        """The log may lack the list that removed ``by``; a leader has it. Without one there is nobody to ask."""
+    async def _decide(self, epoch: int, peer: str) -> None:
         member = self._member
         try:
+            # The local log may lack the entry that removed the peer, so catch up with the leader
+            # first. Without a leader, the local log decides.
             while not await member.passes_barrier() and member.last_leader is not None:
                 pass
-            member.follow_list()
-            if not self._transport.is_left_behind(epoch, by):
-                log.info("core.epoch.ignored", epoch=count_of(epoch), by=by)
-            elif member.contacts.is_listed or not is_unused(self._journal):
-                end_left_behind(self._directory, epoch, data=self._data, stop=self._stop)
+            self._refresh_member_list()
+            if not member.transport.is_left_behind(epoch, peer):
+                log.info("core.epoch.ignored", epoch=count_of(epoch), by=peer)
+            elif member.contacts.is_listed or not is_journal_unused(member.journal):
+                stop_left_behind(self._directory, epoch, data=self._data, stop=member.stop)
             else:
-                self._follow(epoch)
+                self._adopt(epoch)
         finally:
-            self._decision = None
+            self._check = None
 
-    def _follow(self, epoch: int) -> None:
-        """No list ever named this node and it has no entry: it waits for whoever leads there."""
+    def _adopt(self, epoch: int) -> None:
+        """Move to ``epoch``. That is safe for a node that was never a member and has no entries."""
+        transport = self._member.transport
         self._directory.write_epoch(epoch)
-        self._transport.set_identity(replace(self._transport.identity, epoch=epoch))
+        transport.set_identity(replace(transport.identity, epoch=epoch))
         log.info("core.epoch.followed", epoch=count_of(epoch))

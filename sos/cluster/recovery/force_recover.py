@@ -33,6 +33,12 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.recovery import quarantine
+from sos.cluster.recovery.directory_checks import (
+    OpenDirectory,
+    check_parts,
+    has_catalog,
+    probe_catalog,
+)
 from sos.cluster.recovery.excluded_blobs import count_left_out
 from sos.cluster.recovery.only_member import OnlyMember
 from sos.cluster.recovery.quarantine import Note
@@ -40,7 +46,6 @@ from sos.cluster.recovery.salvage import Salvage, Use, examine, journal_of, rema
 from sos.cluster.schedulers.snapshot_install import is_as_installed
 from sos.config.model import parse_address
 from sos.host.disk import Disk, give_all_to_owner
-from sos.node.startup import OpenDirectory, check_parts, has_catalog, probe_catalog
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch
 from sos.raft.log.journal import FileJournal

@@ -1,73 +1,71 @@
-"""Whether a majority of the members runs without this node, so that they can bring it up to date.
+"""Waits until a majority of the members runs without this node, and so can rebuild it.
 
-Asked by a node whose directory is damaged, before anything in it is moved. Only a leader shares its table, twice a second,
-and with everybody who is connected, so nothing has to be asked: the node is a stranger to the others, which counts for nothing.
+A node with a damaged data directory waits for this before it moves any file. It sends no request:
+the leader sends its table twice a second to every connected peer, including non-members.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from sos.cluster import messages
-from sos.cluster.messages import AppKind, AppRefused
+from sos.cluster.messages import AppKind, AppRefused, CommitProgress, MemberProgress
 from sos.raft.api import NodeId
 from sos.raft.messages import App, decode
 
 
-class Healers:
-    """Listens to the members in the place of Raft (a ``RaftHandler``)."""
+class RebuildQuorum:
+    """A ``RaftHandler`` that listens to the leader in place of Raft.
+
+    ``reached`` is set once the other members hold every acknowledged write.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._needed: dict[NodeId, int] = {}
-        self.are_there = asyncio.Event()
+        # The acknowledged index in each leader's first table. A fixed target can be reached
+        # even while clients keep writing.
+        self._target_index: dict[NodeId, int] = {}
+        self.reached = asyncio.Event()
 
     def on_connected(self, peer: NodeId, /) -> None:
-        """It has to say more than that."""
+        """Do nothing, because a connection alone does not prove that a quorum exists."""
 
     def on_disconnected(self, peer: NodeId, /) -> None:
-        """What it said counts no more."""
-        self._needed.pop(peer, None)
+        self._target_index.pop(peer, None)
 
     def on_frame(self, peer: NodeId, frame: bytes, /) -> None:
-        """Raises: MessageRefused."""
+        """Evaluate a leader's table, and ignore any other message. Raises: MessageRefused."""
         message = decode(frame)
         if not isinstance(message, App):
             return
         try:
             kind, fields = messages.decode_app(message.payload)
+            if kind is not AppKind.TABLE:
+                return
+            progress = messages.decode_commit_progress(fields)
         except AppRefused:
             return
-        if kind is AppKind.TABLE and type(fields[0]) is dict:
-            self._take(peer, fields[0])
+        self._evaluate(peer, progress)
 
-    def _take(self, leader: NodeId, table: Mapping[str, Any]) -> None:
-        rows = table.get("members")
-        if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
+    def _evaluate(self, leader: NodeId, progress: CommitProgress) -> None:
+        acknowledged = progress.acknowledged_by(leader)
+        if acknowledged is None:
             return
-        applied = next(
-            (row.get("applied_index") for row in rows if row.get("node") == leader), None
-        )
-        needed = table.get("acknowledged_index", applied)  # early releases do not tell it
-        if type(needed) is int:
-            needed = self._needed.setdefault(leader, needed)
-            if run_without(self._name, rows, needed):
-                self.are_there.set()
+        target = self._target_index.setdefault(leader, acknowledged)
+        if has_quorum_without(self._name, progress.members, target):
+            self.reached.set()
 
 
-def run_without(name: str, rows: Sequence[Mapping[str, Any]], needed: int) -> bool:
-    """Whether a majority of the voters in a leader's table can be reached and has applied ``needed``, ``name`` not counted. Pure.
+def has_quorum_without(name: str, members: Sequence[MemberProgress], index: int) -> bool:
+    """Return whether a majority of all voters is reachable and has applied ``index``.
 
-    ``needed``: what was acknowledged when that leader was first heard.
+    The voter called ``name`` counts towards the size of the majority, but never as part of it.
     """
-    voters = [row for row in rows if row.get("voter")]
-    sound = [
-        row
-        for row in voters
-        if row.get("name") != name
-        and row.get("reachable")
-        and (row.get("applied_index") or 0) >= needed
+    voters = [member for member in members if member.voter]
+    healthy = [
+        voter
+        for voter in voters
+        if voter.name != name and voter.reachable and (voter.applied_index or 0) >= index
     ]
-    return 2 * len(sound) > len(voters)
+    return 2 * len(healthy) > len(voters)

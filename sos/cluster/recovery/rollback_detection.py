@@ -7,11 +7,12 @@ that was acknowledged it is no loss, and must elect nobody who lacks some, too.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from sos.base.clock import Clock
+from sos.cluster.health.status_types import MemberStatus
 
 # Several tables of the leader: another one may be about to go, or was just lost.
 _SPARED_S: Final = 3.0
@@ -31,7 +32,7 @@ class Standing:
     follows_majority: bool
     applied_index: int
     acknowledged_index: int | None
-    rows: Sequence[Mapping[str, Any]]
+    rows: Sequence[MemberStatus]
     others: frozenset[str]
     majority: int
 
@@ -84,14 +85,14 @@ class OldDisk:
         return is_no_loss or spared_s >= _SPARED_S or leaderless_s >= _LEADERLESS_S
 
 
-def can_spare(name: str, rows: Sequence[Mapping[str, Any]]) -> bool:
+def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:
     """Whether ``name``, which runs on an older disk, can come back as an empty member now. Pure.
 
     ``rows``: of the leader, which know of that. All others must be well, so of several one goes after the other.
     """
-    old = sorted(str(row.get("name")) for row in rows if row.get("disk_old"))
-    others = [row for row in rows if row.get("name") != name]
-    are_well = all(row.get("reachable") and row.get("in_sync") for row in others)
-    voters = sum(bool(row.get("voter")) for row in rows)
-    count = sum(bool(row.get("voter")) for row in others)
+    old = sorted(row.name for row in rows if row.disk_old)
+    others = [row for row in rows if row.name != name]
+    are_well = all(row.reachable and row.in_sync for row in others)
+    voters = sum(row.voter for row in rows)
+    count = sum(row.voter for row in others)
     return old[:1] == [name] and are_well and 2 * count > voters

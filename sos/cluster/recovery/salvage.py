@@ -43,9 +43,9 @@ from sos.cluster.bootstrap.identity import (
     any_mark,
 )
 from sos.cluster.recovery import quarantine
+from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
 from sos.host.disk import Disk
 from sos.host.process.child import child_command
-from sos.node.startup import has_catalog, probe_catalog
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.log.load import SEGMENT_SUFFIX

@@ -97,6 +97,7 @@ class SnapshotFetch:
         sources: Callable[[], Sequence[NodeId]],
         start_job: FetchJob,
         cancel_job: CancelJob,
+        on_installed: Callable[[], None],
     ) -> None:
         """``sources``: members that are connected."""
         self._sources = sources
@@ -115,7 +116,7 @@ class SnapshotFetch:
         self._bytes = (0, 0)  # of the fetch that runs: done, and in all
         self._rate = RecentRate(self._loop.time())
         self._failure: _Failure | None = None  # of the last fetch
-        self.installed: Callable[[], None] = lambda: None  # told after an installation
+        self._on_installed = on_installed
 
     @property
     def is_running(self) -> bool:
@@ -252,7 +253,7 @@ class SnapshotFetch:
         )
         log.info("core.snapshot.installed", index=point.index, decision=decision.value)
         if decision is InstallDecision.INSTALL:
-            self.installed()
+            self._on_installed()
         return decision is not InstallDecision.IGNORE
 
     def _fail(self, source: NodeId, why: str) -> Literal[False]:

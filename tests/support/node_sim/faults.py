@@ -121,7 +121,7 @@ class Injector:
         machine.crash_in = int(fault.amount)
 
     def _hand_over(self, machine: Machine, fault: Fault) -> None:
-        member = machine.core._member if machine.core is not None else None
+        member = machine.core.member if machine.core is not None else None
         if member is not None and member.raft.transfer_leadership():
             self._world.count("handover_started")
 

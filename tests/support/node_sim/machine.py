@@ -13,10 +13,10 @@ from sos.catalog.schema.model import FormationRecord
 from sos.catalog.store.apply import Entry
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
+from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.node import startup
 from sos.node.inheritance import Inheritance
-from sos.node.replica import Member
 from sos.raft.api import NodeId
 from sos.raft.log.journal import FileJournal
 from tests.support.faults.simdisk import PlannedFault, SimDisk
@@ -338,9 +338,9 @@ class Machine:
         return self.catalog.store
 
     @property
-    def member(self) -> Member | None:
+    def member(self) -> LocalMember | None:
         """The core's part in Raft, once there is one."""
-        return None if self.core is None else self.core._member
+        return None if self.core is None else self.core.member
 
     @property
     def blobs(self) -> str:

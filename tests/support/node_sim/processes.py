@@ -20,11 +20,13 @@ from sos.base.errors import (
 )
 from sos.base.telemetry import Metrics
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
+from sos.cluster.local_member import LocalMember
+from sos.cluster.recovery.directory_checks import check_parts
 from sos.host.disk import is_disk_fault, start_refusal
 from sos.link import CoreLink
-from sos.link.server import LinkServer
 from sos.node import startup
 from sos.node.core import CoreProcess
+from sos.node.core_state import CoreState
 from sos.node.gateway import Edges, Gateway, UseCases, open_gateway, open_jobs, open_use_cases
 from sos.raft.api import NodeId
 from tests.support.node_sim.catalog import SharedReader
@@ -76,7 +78,7 @@ class SimCore(CoreProcess):
     def start(cls, machine: Machine) -> SimCore:
         """A process; it may be dead when this returns."""
         self = cls.__new__(cls)
-        self._member = None
+        self._state = CoreState()
         self.machine = machine
         self.loop = machine.new_loop()
         self.disk = ProcessDisk(machine.disk, self.loop, machine)
@@ -91,7 +93,7 @@ class SimCore(CoreProcess):
             opened = startup.open_directory(
                 config, disk=self.disk, ids=machine.ids, clock=machine.clock
             )
-            startup.check_parts(opened.directory)
+            check_parts(opened.directory)
             CoreProcess.__init__(
                 self,
                 machine.inheritance(-1),
@@ -101,11 +103,9 @@ class SimCore(CoreProcess):
                 disk=self.disk,
                 open_catalog=machine.open_catalog,
             )
-            self._link = LinkServer(
-                address=LinkSocket(machine, self.loop), token=TOKEN, handler=self
-            )
-            await self._link.start()
+            await self._start_link(LinkSocket(machine, self.loop), TOKEN)
             self._make_transport()
+            self._make_admin_backend()
             self._watch_sends()
             await self._become_member()
         except (StartRefused, FatalStop, MadeByNewer) as error:
@@ -115,6 +115,20 @@ class SimCore(CoreProcess):
             if refused is None:
                 raise
             self.stop_now(refused)
+
+    @property
+    def member(self) -> LocalMember | None:
+        return self._state.member
+
+    async def status(self):
+        """Return the JSON that the admin port would serve."""
+        return await self._admin_backend.status()
+
+    def access_keys(self):
+        return self._state.access_keys
+
+    def connection_warnings(self):
+        return self._admin_backend.connection_warnings()
 
     def _watch_sends(self) -> None:
         send = self._transport.send

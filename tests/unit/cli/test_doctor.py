@@ -112,7 +112,7 @@ def test_a_sound_cluster_has_no_finding() -> None:
         (_status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]), Severity.AT_RISK, "n1 is no member yet", "member add n1="),
         (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
         (_status(leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]), Severity.BROKEN, "was removed", "command"),
-        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct what the line names"),
+        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct what the warning names"),
         (_status(_row("n1"), _row("n2", version="0.2.0"), _row("n3")), Severity.NOTE, "n2 0.2.0", "rolling upgrade"),
         (_status(version="99.0.0"), Severity.NOTE, "99.0.0", "version of the command"),
     ],
@@ -152,7 +152,7 @@ def test_no_advice_to_empty_a_directory_without_a_majority() -> None:
     away = {"leader": None, "ready": False, "quorum_impossible": ["n2", "n3"]}
     gone = [_row(name, reachable=False) for name in ("n2", "n3")]
     found = diagnose(_status(_row("n1"), *gone, **away))
-    assert not any("heals by itself" in one.do or "replace" in one.do for one in found)
+    assert not any("is rebuilt automatically" in one.do or "replace" in one.do for one in found)
 
 
 @pytest.mark.parametrize("unreachable", [24, None])
@@ -164,7 +164,7 @@ def test_no_advice_to_empty_a_directory_that_may_have_the_only_copies(
         _row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=unreachable
     )
     do = next(one.do for one in diagnose(away) if "n3" in one.what)
-    assert "heals by itself" not in do
+    assert "is rebuilt automatically" not in do
     assert "`sos rejoin DIR` there keeps them" in do
 
 
@@ -172,7 +172,7 @@ def test_a_directory_that_can_be_read_is_never_to_be_emptied() -> None:
     """Copies count until somebody reads them: those of the others may have rotted."""
     (found,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3", reachable=False)))
     assert "`sos rejoin DIR` there keeps" in found.do
-    assert "only if its disk is lost: an empty directory heals by itself" in found.do
+    assert "only if its disk is lost: an empty directory is rebuilt automatically" in found.do
 
 
 def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
@@ -193,7 +193,7 @@ def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
         "n3 at 10.0.0.3:7000 runs without its data",
     ]
     assert "n2 (its directory is damaged), n3 (its directory is empty)" in first.do
-    assert "stop all, then `sos recover DIR --only n1,n2` on n2, and what it prints" in first.do
+    assert "stop all, then `sos recover DIR --only n1,n2` on n2, and the command" in first.do
     assert not any("start it again" in one.do for one in (first, *rows))
     del status["without_data"]["n2"]
     (do, *_) = (one.do for one in diagnose(status))
@@ -285,7 +285,7 @@ def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:
     of_three = str(diagnose(_status(full, away, _row("n3"))))
 
     assert "no further node may fail" in of_five
-    assert "heals by itself" in of_five
+    assert "is rebuilt automatically" in of_five
     assert "never with an empty one" in of_three
 
 

@@ -25,6 +25,8 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.cluster.clocks import is_clock_off
+from sos.cluster.health.digests import check_digests, diverged_members
+from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.messages import (
     AppKind,
     AppRefused,
@@ -37,11 +39,9 @@ from sos.cluster.messages import (
 )
 from sos.cluster.peer_state import (
     REPORT_S,
-    Backlog,
+    ApplyBacklog,
     Peers,
-    check_digests,
     check_leader,
-    who_differs,
 )
 from sos.cluster.proposer import OwnProposals, Proposer, RemoteOrigin
 from sos.cluster.schedulers.gc_watermark import FloorSamples
@@ -208,7 +208,7 @@ def test_losing_the_leadership_refuses_what_never_was_an_entry() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         proposer = Proposer(raft, clock=ManualClock())
         proposer.submit(_rows(2), origin)
-        proposer.refuse_waiting()
+        proposer.reject_queued()
         await _turns()
         assert raft.entries == []
         assert {answer for answer, _ in origin.answers.values()} == {Answer.NO_LEADER}
@@ -252,7 +252,7 @@ def test_followers_forward_and_give_up_as_unknown() -> None:
         assert check_rows(fields[0], middle_max=9) == rows[:1]
         proposer.take_answers(N2, [(rows[0][0], int(Answer.RESULT), b"r")])
         proposer.submit(rows[1:2], origin)
-        proposer.give_up(lambda leader: leader == N2)
+        proposer.abandon_forwarded(lambda leader: leader == N2)
         proposer.submit(rows[2:3], origin)
         clock.advance(COMMIT_S_MAX + 1)
         proposer.expire()
@@ -660,14 +660,16 @@ def test_one_bad_leader_stops_no_good_member() -> None:
 def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
     """Not only in the seconds in which both tell of the same index."""
     other = NodeId("n2@0000000000000002")
-    found = who_differs({1024: b"a", 1500: b"b"}, {other: _report({1024: b"a", 1500: b"x"})}, {})
+    found = diverged_members(
+        {1024: b"a", 1500: b"b"}, {other: _report({1024: b"a", 1500: b"x"})}, {}
+    )
     assert found == {other: 1500}
 
     own = {1024: b"a", 1600: b"c"}
-    assert who_differs(own, {other: _report({1024: b"a", 1601: b"y"})}, found) == found
-    assert who_differs(own, {other: None}, found) == found
-    assert not who_differs(own, {other: _report(own)}, found)
-    assert not who_differs(own, {}, found)
+    assert diverged_members(own, {other: _report({1024: b"a", 1601: b"y"})}, found) == found
+    assert diverged_members(own, {other: None}, found) == found
+    assert not diverged_members(own, {other: _report(own)}, found)
+    assert not diverged_members(own, {}, found)
 
 
 def test_without_a_majority_of_digests_nobody_decides() -> None:
@@ -685,7 +687,7 @@ def _differing(own: dict[int, bytes], *others: dict[int, bytes], majority: int) 
     """The log indexes at which others differ from a node that goes on. Raises: FatalStop."""
     reports = {NodeId(f"n{number}"): _report(digests) for number, digests in enumerate(others)}
     check_digests(own, list(reports.values()), majority=majority)
-    return list(who_differs(own, dict(reports), {}).values())
+    return list(diverged_members(own, dict(reports), {}).values())
 
 
 def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeReport:
@@ -724,8 +726,8 @@ def test_reports_and_tables_grow_old() -> None:
     """Status shows what is fresh, or that it does not know."""
     clock = ManualClock()
     peers = Peers(clock=clock)
-    peers.take_table(N1, {"members": []})
-    assert peers.table(N1) == {"members": []}
+    peers.take_table(N1, LeaderTable(members=[]))
+    assert peers.table(N1) == LeaderTable(members=[])
     assert peers.table(N2) is None
     clock.advance(10)
     assert peers.table(N1) is None
@@ -759,31 +761,31 @@ def test_message_round_trips() -> None:
 def test_the_end_of_a_backlog_is_told_once() -> None:
     """A member that was away counts as out of sync until it says that it has applied all."""
     clock = ManualClock()
-    backlog = Backlog(clock=clock)
-    assert not backlog.is_done(applied_index=1, commit_index=5)
+    backlog = ApplyBacklog(clock=clock)
+    assert not backlog.has_just_cleared(applied_index=1, commit_index=5)
     clock.advance(2 * REPORT_S)
-    assert not backlog.is_done(applied_index=4, commit_index=9)
-    assert backlog.is_done(applied_index=9, commit_index=9)
-    assert not backlog.is_done(applied_index=9, commit_index=9)
+    assert not backlog.has_just_cleared(applied_index=4, commit_index=9)
+    assert backlog.has_just_cleared(applied_index=9, commit_index=9)
+    assert not backlog.has_just_cleared(applied_index=9, commit_index=9)
 
 
 def test_a_member_that_keeps_up_tells_nothing_more() -> None:
     """Its reports come at their own times: each commit is applied a moment later than it is known."""
     clock = ManualClock()
-    backlog = Backlog(clock=clock)
+    backlog = ApplyBacklog(clock=clock)
     for index in range(2, 50):
-        assert not backlog.is_done(applied_index=index - 1, commit_index=index)
+        assert not backlog.has_just_cleared(applied_index=index - 1, commit_index=index)
         clock.advance(REPORT_S / 10)
-        assert not backlog.is_done(applied_index=index, commit_index=index)
+        assert not backlog.has_just_cleared(applied_index=index, commit_index=index)
 
 
 def test_a_peer_that_lacks_what_it_had_is_noticed() -> None:
     """P16, protocols.md 1.3: entries that were never committed may go, and a peer that was away keeps what it had."""
     peers = Peers(clock=ManualClock())
     assert not peers.has_forgotten(N2, 1)
-    peers.has_held(N2, 7)
+    peers.record_durable_index(N2, 7)
     peers.forget(N2)
-    peers.has_held(N2, 5)
+    peers.record_durable_index(N2, 5)
     assert not peers.has_forgotten(N2, 7)
     assert peers.has_forgotten(N2, 6)
 

@@ -1,4 +1,4 @@
-"""When a damaged node may take it that the others have everything (protocols.md 1.2)."""
+"""A damaged node may rebuild only once the other members hold every acknowledged write."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ from typing import Any
 
 import pytest
 
+from sos.base.packing import pack
 from sos.cluster import messages
-from sos.cluster.recovery.rebuild_quorum import Healers
+from sos.cluster.health.status_types import LeaderTable, MemberStatus
+from sos.cluster.messages import AppKind
+from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.raft.messages import APP_BYTE
 
 A, B, C = (f"{name}@{0:016x}" for name in ("n1", "n2", "n3"))
@@ -25,59 +28,65 @@ def _row(node: str, **changes: object) -> dict[str, Any]:
     }
 
 
-def _are_there(*tables: list[dict[str, Any]], **told: int | None) -> bool:
-    """Whether n3 is satisfied once its leader, n1, has sent these."""
-    healers = Healers("n3")
-    for rows in tables:
-        frame = messages.encode_table({"members": rows, "warnings": [], **told})
-        healers.on_frame(A, APP_BYTE + frame)
-    return healers.are_there.is_set()
+def _may_rebuild_after(*payloads: bytes) -> bool:
+    """Return whether n3 may rebuild after the leader, n1, has sent these messages."""
+    quorum = RebuildQuorum("n3")
+    for payload in payloads:
+        quorum.on_frame(A, APP_BYTE + payload)
+    return quorum.reached.is_set()
+
+
+def _table(rows: list[Any], **fields: object) -> bytes:
+    return pack([int(AppKind.TABLE), {"members": rows, "warnings": [], **fields}])
 
 
 @pytest.mark.parametrize(
     ("rows", "expected"),
     [
         ([_row(A), _row(B), _row(C, reachable=False)], True),
-        ([_row(A), _row(B, reachable=False), _row(C)], False),  # itself counts for nothing
+        ([_row(A), _row(B, reachable=False), _row(C)], False),  # The damaged node does not count.
         ([_row(A), _row(C, reachable=False)], False),
-        ([_row(A)], True),  # the others removed it, and went on
+        ([_row(A)], True),  # The others have removed the damaged node.
         ([_row(A), _row(B, voter=False)], True),
         ([_row(A), _row(B, applied_index=9), _row(C)], False),
         ([_row(A), _row(B, applied_index=None), _row(C)], False),
-        ([_row(B), _row(C)], False),  # no row of who sent it
+        ([_row(B), _row(C)], False),  # The sender has no row.
         ([], False),
     ],
 )
-def test_a_majority_without_it(rows: list[dict[str, Any]], expected: bool) -> None:
-    """A leader, and others that have applied what it had: a majority of the voters."""
-    assert _are_there(rows) is expected
+def test_rebuild_needs_an_up_to_date_majority_of_other_voters(
+    rows: list[dict[str, Any]], expected: bool
+) -> None:
+    assert _may_rebuild_after(_table(rows)) is expected
 
 
-def test_who_was_behind_may_catch_up() -> None:
-    """What counts is what the leader had when it was first heard, so writes do not keep it waiting."""
+def test_target_index_is_fixed_by_the_first_table() -> None:
+    """Otherwise continuing writes could keep the damaged node waiting forever."""
     first = [_row(A, applied_index=100), _row(B, applied_index=9), _row(C, reachable=False)]
     later = [_row(A, applied_index=500), _row(B, applied_index=100), _row(C, reachable=False)]
-    assert not _are_there(first, first)
-    assert _are_there(first, later)
+    assert not _may_rebuild_after(_table(first), _table(first))
+    assert _may_rebuild_after(_table(first), _table(later))
 
 
 @pytest.mark.parametrize(("index", "expected"), [(10, True), (11, False), (None, False)])
-def test_a_leader_may_not_have_applied_what_was_acknowledged(
+def test_acknowledged_index_overrides_the_leaders_applied_index(
     index: int | None, *, expected: bool
 ) -> None:
-    """One that was just elected has it in its log, and cannot tell yet how much of that it is."""
+    """A new leader has all acknowledged writes in its log, but may not have applied them."""
     rows = [_row(A), _row(B), _row(C, reachable=False)]
-    assert _are_there(rows, acknowledged_index=index) is expected
+    assert _may_rebuild_after(_table(rows, acknowledged_index=index)) is expected
 
 
-def test_what_is_no_table_is_ignored() -> None:
-    """A peer of a later release may say more, a broken one anything."""
-    healers = Healers("n3")
-    for payload in (
-        b"",
-        b"\xc1",
-        messages.encode_clock(5),
-        messages.encode_table({"members": [1]}),
-    ):
-        healers.on_frame(A, APP_BYTE + payload)
-    assert not healers.are_there.is_set()
+def test_other_and_malformed_messages_are_ignored() -> None:
+    assert not _may_rebuild_after(b"", b"\xc1", messages.encode_clock(5), _table([1]))
+
+
+def test_the_table_of_this_release_carries_the_facts_that_recovery_needs() -> None:
+    rows = [MemberStatus(**_row(node)) for node in (A, B, C)]
+    table = LeaderTable(members=rows, acknowledged_index=10)
+    assert _may_rebuild_after(messages.encode_table(table))
+
+
+def test_display_fields_do_not_affect_recovery() -> None:
+    rows = [_row(node, eta_s="soon", added_later=1) for node in (A, B, C)]
+    assert _may_rebuild_after(_table(rows, warnings=5, risk="unknown"))

@@ -8,20 +8,18 @@ from typing import Any
 import pytest
 
 from sos.base.clock import ManualClock
+from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import OldDisk, Standing, can_spare
 
 
-def _rows(*old: int, count: int = 3, **away: Any) -> list[dict[str, Any]]:
+def _rows(*old: int, count: int = 3, **away: Any) -> list[MemberStatus]:
     """A leader's table of ``count`` members, those of the numbers ``old`` on older disks; ``away``: changes of others."""
     return [
-        {
-            "name": f"n{number}",
-            "voter": True,
-            "reachable": True,
-            "in_sync": True,
-            "disk_old": number in old,
-            **away.get(f"n{number}", {}),
-        }
+        MemberStatus(
+            name=f"n{number}",
+            disk_old=number in old,
+            **{"voter": True, "reachable": True, "in_sync": True, **away.get(f"n{number}", {})},
+        )
         for number in range(1, count + 1)
     ]
 
@@ -41,7 +39,7 @@ def _rows(*old: int, count: int = 3, **away: Any) -> list[dict[str, Any]]:
         ([], False),
     ],
 )
-def test_when_the_others_can_do_without_it(rows: list[dict[str, Any]], expected: bool) -> None:
+def test_when_the_others_can_do_without_it(rows: list[MemberStatus], expected: bool) -> None:
     """No two go together, and none while somebody else is not well."""
     assert can_spare("n3", rows) is expected
 
@@ -55,7 +53,7 @@ class Node:
 
     def ends(
         self,
-        rows: Sequence[dict[str, Any]] = (),
+        rows: Sequence[MemberStatus] = (),
         *,
         accused: bool = True,
         follows: bool = True,

@@ -1,0 +1,82 @@
+"""Decides which feature level the leader may propose (see ``sos.base.features``)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from sos.base.features import FOURTH, SEVENTH
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.peer_state import Peers
+from sos.raft.node import RaftNode
+
+
+class FeatureGate:
+    """Keeps commands out of the log until every member's release can apply them."""
+
+    def __init__(
+        self,
+        *,
+        node: NodeId,
+        raft: RaftNode,
+        store: CatalogStore,
+        peers: Peers,
+        connected: Callable[[], Collection[str]],
+        is_new_cluster: bool,
+    ) -> None:
+        """``is_new_cluster``: this process formed the cluster, so no older release ever ran it."""
+        self._node = node
+        self._raft = raft
+        self._store = store
+        self._peers = peers
+        self._connected = connected
+        self._is_new_cluster = is_new_cluster
+
+    def applied_level(self) -> int:
+        """Return the catalog's level. A release below this level cannot serve the catalog."""
+        with self._store.view() as view:
+            return view.level()
+
+    def supported_level(self) -> int:
+        """Return the highest level that the leader may propose.
+
+        Every member must support the level. So must a rebuilding node, which is briefly absent
+        from the member list and will be promoted again automatically.
+        """
+        nodes = [NodeId(row.node) for row in self._raft.members.members]
+        active = self.applied_level()
+        lowest = self._peers.lowest_level(nodes, active=active)
+        # A node below the catalog's level is locked out already, so it does not count.
+        older = {
+            name: n for name, n in self._peers.levels_by_name().items() if active <= n < lowest
+        }
+        # A forced recovery does not wait for rebuilding nodes, because it needs the level that
+        # makes version ids unique across epochs.
+        if not older or self._raft.is_recovering:
+            return lowest
+        with self._store.view() as view:
+            is_leaving = {row.node.partition("@")[0]: row.leaving for row in view.removals()}
+            is_leaving |= {row.name: row.leaving for row in view.members()}
+        return min(
+            (n for name, n in older.items() if not is_leaving.get(name, True)), default=lowest
+        )
+
+    def awaits_reports(self) -> bool:
+        """Return whether a connected member has not reported its level to this process yet.
+
+        Such a report arrives within half a second.
+        """
+        present = {self._node, *self._connected()}
+        nodes = [NodeId(row.node) for row in self._raft.members.members if row.node in present]
+        return not self._peers.have_reported_levels(nodes)
+
+    def level_to_adopt(self) -> int | None:
+        """Return the level that a new cluster adopts as soon as every member supports it.
+
+        An upgraded cluster is not raised, so that it can still go back to its former release.
+        """
+        self._is_new_cluster = self._is_new_cluster and self.applied_level() < FOURTH
+        if not self._is_new_cluster:
+            return None
+        supported = self.supported_level()
+        return next((level for level in (SEVENTH, FOURTH) if supported >= level), None)

@@ -1,0 +1,70 @@
+"""Decides from the free space of this node and its peers which writes are accepted."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.peer_state import Peers
+from sos.cluster.schedulers.compaction import Compaction
+from sos.raft.members import MemberList
+
+
+class DiskAdmission:
+    """Admission control for blobs, catalog rows and log entries when disks run out of space."""
+
+    def __init__(
+        self, *, disk: DiskWatch, store: CatalogStore, peers: Peers, compaction: Compaction
+    ) -> None:
+        self._disk = disk
+        self._store = store
+        self._peers = peers
+        self._compaction = compaction
+
+    def can_apply(self) -> bool:
+        """Return whether the catalog can take the next log entries.
+
+        The space is reserved, so the answer holds even if another process fills the disk.
+        """
+        if self._compaction.is_running:
+            return False
+        needed = self._disk.floor_bytes // 4
+        return self._disk.room_bytes() >= needed and self._store.keep_room(needed)
+
+    def is_low_but_accepts_rows(self) -> bool:
+        """Return whether the local disk is low but still accepts writes that need no blob."""
+        return self._disk.is_low and self._disk.takes_rows(self._store.space().free_bytes)
+
+    def accepts_blobs(self, members: MemberList) -> bool:
+        """Return whether this node and a majority of ``members`` have space for new blobs."""
+        return not self._disk.is_low and _leaves_majority(members, self._low_members(members))
+
+    def accepts_rows(self, members: MemberList) -> bool:
+        """Return whether this node and a majority have space for writes that need no blob."""
+        if self._disk.is_low and not self.is_low_but_accepts_rows():
+            return False
+        refusing = [
+            node
+            for node in self._low_members(members)
+            if not ((disk := self._peers.disk(node)) and disk.takes_rows)
+        ]
+        return _leaves_majority(members, refusing)
+
+    def do_full_disks_block_commits(self, members: MemberList, reachable: Set[str]) -> bool:
+        """Return whether ``reachable`` is a majority only if members with a full disk count."""
+        full = {
+            node for node in reachable if (disk := self._peers.disk(NodeId(node))) and disk.is_full
+        }
+        return members.is_majority(reachable) and not members.is_majority(reachable - full)
+
+    def _low_members(self, members: MemberList) -> list[NodeId]:
+        nodes = [NodeId(row.node) for row in members.members]
+        return [
+            node for node in nodes if (report := self._peers.report(node)) and report.is_disk_low
+        ]
+
+
+def _leaves_majority(members: MemberList, excluded: list[NodeId]) -> bool:
+    return len(members.members) - len(excluded) >= members.majority

@@ -1,0 +1,192 @@
+"""The status of a cluster as typed values, and their JSON form. Pure.
+
+Field names and their order are the released format of ``GET /status`` and of the table that the
+leader sends to its peers. Other releases read and write both, so decoding ignores unknown fields,
+and every field that a release may omit has a default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from sos.link.snapshot_progress import CatalogCopy
+
+
+class ResyncProgress(Struct, frozen=True, kw_only=True):
+    """The progress of a running resync. The totals are estimates."""
+
+    blobs_done: int = 0
+    blobs_total: int = 0
+    bytes_done: int = 0
+    bytes_total: int = 0
+    bytes_s: int = 0
+
+
+class SnapshotDownload(Struct, frozen=True):
+    """The JSON form of a ``CatalogCopy``: the progress of a catalog snapshot download."""
+
+    source: str = ""
+    bytes_done: int = 0
+    bytes_total: int = 0
+    bytes_s: int = 0
+    last_error: str = ""
+
+    def describe(self) -> str:
+        """Return the progress as a phrase, with the remaining time if it is known."""
+        progress = CatalogCopy(*msgspec.structs.astuple(self))
+        eta_s = progress.eta_s
+        return str(progress) if eta_s is None else f"{progress}, about {eta_s:.0f} s left"
+
+
+class MemberStatus(Struct, frozen=True, kw_only=True):
+    """One member or learner, as the leader sees it. None means that a value is not known."""
+
+    name: str
+    node: str = ""
+    address: str = ""
+    s3: str = ""
+    reachable: bool = False
+    # The names of the members whose blob ports this member has not reached yet.
+    untried: list[str] | None = None
+    voter: bool = False
+    leaving: bool = False
+    applied_index: int | None = None
+    in_sync: bool = False
+    # The replicas that the member is missing. Known once its inventory has been compared.
+    blobs_owed: int | None = None
+    bytes_owed: int | None = None
+    eta_s: float | None = None
+    catalog_copy: SnapshotDownload | None = None
+    resync: ResyncProgress | None = None
+    disk_low: bool = False
+    free_bytes: int | None = None
+    disk_full: bool = False
+    disk_old: bool = False  # The disk was rolled back to an earlier state.
+    sync_ms: float | None = None
+    version: str | None = None
+    level: int | None = None
+    settings: dict[str, str] | None = None
+
+    @property
+    def is_short_of_space(self) -> bool:
+        return self.disk_low or self.disk_full
+
+
+class WaitingNode(Struct, frozen=True, kw_only=True):
+    """A node that waits for `sos member add`. Its fields are a subset of ``MemberStatus``."""
+
+    name: str
+    node: str = ""
+    address: str = ""
+    s3: str = ""
+    reachable: bool = True
+    voter: bool = False
+    in_sync: bool = False
+    version: str | None = None
+    level: int | None = None
+
+
+class LeaderTable(Struct, frozen=True, kw_only=True):
+    """What the leader sends to its peers twice a second, so that all nodes show the same status.
+
+    ``sos.cluster.messages.CommitProgress`` reads a few fields of the same message.
+    """
+
+    members: list[MemberStatus] | None = None
+    acknowledged_index: int | None = None
+    waiting: list[WaitingNode] | None = None
+    warnings: list[str] | None = None
+    risk: list[int | None] | None = None  # The pair (blobs at risk, unreachable blobs).
+
+
+class DiskStatus(Struct, frozen=True, kw_only=True):
+    """The data disk of the node that answered."""
+
+    free_bytes: int = 0
+    total_bytes: int = 0
+    catalog_free_bytes: int = 0
+    low: bool = False
+    full: bool = False
+    last_sync_ms: float = 0.0
+
+
+class DigestStatus(Struct, frozen=True, kw_only=True):
+    """The catalog's running digest, in hexadecimal, at a log index."""
+
+    index: int = 0
+    chain: str = ""
+
+
+class ClusterStatus(Struct, frozen=True, kw_only=True):
+    """The status of a node that knows its cluster."""
+
+    cluster_id: str
+    node: str
+    leader: str | None = None
+    term: int = 0
+    ready: bool = False
+    is_member: bool = True
+    members: list[MemberStatus] = []
+    waiting_nodes: list[WaitingNode] = []
+    # The names of nodes that left the member list although no operator removed them.
+    may_come_back: list[str] = []
+    commit_index: int = 0
+    applied_index: int = 0
+    blobs_at_risk: int | None = None
+    unreachable_blobs: int | None = None
+    # The names of the unreachable voters, if the reachable ones cannot form a quorum.
+    quorum_impossible: list[str] | None = None
+    # Members that run without their data: "empty" or "damaged", by name.
+    without_data: dict[str, str] = {}
+    version: str = ""
+    level: int | None = None
+    disk: DiskStatus | None = None
+    buckets: int = 0
+    objects: int = 0
+    object_bytes: int = 0
+    blobs: int = 0
+    sweep_floor: int = 0
+    digest: DigestStatus | None = None
+    damaged_blobs: int | None = None
+    warnings: list[str] = []
+
+
+class UnformedStatus(Struct, frozen=True, kw_only=True):
+    """The status of a node that has no cluster yet, or whose data directory is damaged.
+
+    The constant fields let a script read the same keys as in ``ClusterStatus``.
+    """
+
+    cluster_id: None = None
+    node: str
+    leader: str | None = None
+    term: int = 0
+    ready: bool = False
+    members: list[MemberStatus] = []
+    commit_index: int = 0
+    applied_index: int = 0
+    blobs_at_risk: int | None = None
+    unreachable_blobs: int | None = None
+    damaged_blobs: int | None = None
+    quorum_impossible: list[str] | None = None
+    version: str = ""
+    waiting: list[str] = []  # What the node is waiting for.
+    is_damaged: bool = False
+    warnings: list[str] = []
+
+
+def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:
+    """Convert a status or a table to plain dictionaries and lists."""
+    document: dict[str, Any] = msgspec.to_builtins(value)
+    return document
+
+
+def parse_status(document: Mapping[str, Any]) -> ClusterStatus | UnformedStatus:
+    """Decode the JSON of ``GET /status``. Raises: ValueError, if a field has the wrong type."""
+    if document.get("cluster_id") is None:
+        return msgspec.convert(document, UnformedStatus)
+    return msgspec.convert(document, ClusterStatus)

@@ -1,0 +1,203 @@
+"""The components that a core runs once its node belongs to a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
+from sos.catalog.integrity import check_markers
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import FormationRecord, NodeId
+from sos.catalog.schema.results import Result
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.clocks import ClusterClock
+from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.health.blob_probes import Reach
+from sos.cluster.health.digests import DigestMonitor
+from sos.cluster.health.disk_admission import DiskAdmission
+from sos.cluster.health.disk_latency import SyncTimes
+from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.partitions import Cuts
+from sos.cluster.health.under_replication import Risks
+from sos.cluster.inbox import Inbox
+from sos.cluster.jobs import Jobs
+from sos.cluster.membership.discovery import Contacts
+from sos.cluster.membership.pending_change import Changes
+from sos.cluster.membership.reconciler import MemberDriver
+from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.peer_state import Peers
+from sos.cluster.proposer import OwnProposals, Proposer
+from sos.cluster.read_barrier import Barriers
+from sos.cluster.schedulers.compaction import Compaction
+from sos.cluster.schedulers.lifecycle import Expiry
+from sos.cluster.schedulers.log_holds import LogHolds
+from sos.cluster.schedulers.replica_reports import HolderReports
+from sos.cluster.schedulers.resync import CatchUp
+from sos.cluster.schedulers.scrub import Scrubs
+from sos.cluster.schedulers.snapshot_install import SnapshotFetch
+from sos.cluster.ticker import Ticker
+from sos.link.server import LinkServer
+from sos.raft.log.journal import FileJournal
+from sos.raft.node import RaftNode
+from sos.raft.transport.node_transport import NodeTransport
+
+# A barrier that takes longer means that no leader answered, or that this node is far behind.
+_BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
+_BOOT_SHIFT_BITS: Final = 32
+
+
+class InventoryGeneration:
+    """A counter that changes whenever this node may have lost a replica without reporting it.
+
+    The leader compares this node's blobs with the catalog after each change. The counter is seeded
+    from the boot number, so each restart triggers a full comparison.
+    """
+
+    def __init__(self, boot: int) -> None:
+        self.value = boot << _BOOT_SHIFT_BITS
+
+    def advance(self) -> None:
+        self.value += 1
+
+
+class CorruptBodiesMarker:
+    """Tracks whether inline bodies that were found corrupt at start-up still await repair."""
+
+    def __init__(self, catalog: Path) -> None:
+        self._catalog = catalog
+        self._may_exist = True
+
+    def exists(self) -> bool:
+        """Return whether the marker file exists. Only start-up creates it, so False is final."""
+        if self._may_exist:
+            with suppress(OSError):
+                self._may_exist = check_markers.has_rotten_bodies(self._catalog)
+        return self._may_exist
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class LocalMember:
+    """This node as a member: its components, and the queries that span several of them.
+
+    ``sos.node.wiring`` builds it and ``sos.node.replica`` drives it, all on one event loop.
+    """
+
+    node: NodeId
+    record: FormationRecord
+    data: Path
+    stop: Callable[[BaseException], None]  # Ends the process at once.
+
+    # Consensus and the request path.
+    journal: FileJournal
+    store: CatalogStore
+    raft: RaftNode
+    ticker: Ticker
+    proposer: Proposer
+    core_proposals: OwnProposals
+    barriers: Barriers
+    feature_gate: FeatureGate
+
+    # Communication with other cores and with this node's gateways.
+    transport: NodeTransport
+    inbox: Inbox
+    peers: Peers
+    cluster_clock: ClusterClock
+    link: LinkServer
+    jobs: Jobs
+
+    # Membership.
+    contacts: Contacts
+    changes: Changes
+    change_requests: ChangeRequests
+    driver: MemberDriver
+
+    # Health.
+    disk: DiskWatch
+    disk_admission: DiskAdmission
+    sync_times: SyncTimes
+    digests: DigestMonitor
+    corrupt_bodies: CorruptBodiesMarker
+    blob_probes: Reach
+    partitions: Cuts
+    risks: Risks
+
+    # Background work.
+    inventory_generation: InventoryGeneration
+    replica_reports: HolderReports
+    catch_up: CatchUp
+    lifecycle: Expiry
+    scrubs: Scrubs
+    snapshots: SnapshotFetch
+    log_holds: LogHolds
+    compaction: Compaction
+
+    @property
+    def leader(self) -> str | None:
+        """The leader to show to an operator, or None if it has been silent for too long.
+
+        Raft keeps the last leader's name until it learns of another. A leader that stepped down
+        after losing its quorum stays connected, but stops sending heartbeats.
+        """
+        return self.last_leader if self.raft.leader_silent_s < LEADER_SILENT_S_MAX else None
+
+    @property
+    def last_leader(self) -> str | None:
+        """The most recent leader, if it is connected. It may be stalled or deposed."""
+        if self.raft.is_leader:
+            return self.node
+        leader = self.raft.leader
+        return leader if leader in self.connected() else None
+
+    def connected(self) -> tuple[str, ...]:
+        """Return the peers that have an open connection to this node."""
+        return self.transport.connected()
+
+    @property
+    def has_job_gateway(self) -> bool:
+        """Whether gateway 0, which runs the background jobs, is connected."""
+        return self.link.first_gateway() is not None
+
+    def scrub_states(self) -> list[dict[str, Any]]:
+        """Return each member's last scrub report, with the member's name added."""
+        rows = self.scrubs.states([NodeId(row.node) for row in self.raft.members.members])
+        return [{"name": row["node"].partition("@")[0], **row} for row in rows]
+
+    def decommissioned(self) -> list[str]:
+        """Return the nodes that an operator has removed.
+
+        Raft's member list drops a node before the catalog records the removal, so the catalog's
+        leaving members are considered too.
+        """
+        with self.store.view() as view:
+            marked = [row.node for row in view.removals() if row.leaving]
+            marked += [row.node for row in view.members() if row.leaving]
+        listed = self.raft.members.nodes
+        return [node for node in marked if node not in listed]
+
+    async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
+        """Commit a command that originates in the core. Raises: Unavailable, OutcomeUnknown."""
+        return await self.core_proposals.propose(command, deadline_s=deadline_s)
+
+    async def is_ready(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
+        """Return whether a gateway is serving and a read barrier passes in time."""
+        return self.link.is_serving and await self.passes_barrier(within_s=within_s)
+
+    async def passes_barrier(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
+        """Return whether this node confirms in time that it has applied all acknowledged writes."""
+        done: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
+
+        def passed(index: int | None) -> None:
+            if not done.done():
+                done.set_result(index)
+
+        self.barriers.request(passed)
+        try:
+            async with asyncio.timeout(within_s):
+                return await done is not None
+        except TimeoutError:
+            return False

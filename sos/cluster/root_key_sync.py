@@ -1,0 +1,142 @@
+"""Keeps a node's ``root-keys`` file equal to the root key in its catalog."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from typing import Final
+
+from sos.admin.authentication import DIRECTORY_SIGNER, ROOT_REVOKED_WORDS
+from sos.base.clock import Clock
+from sos.base.errors import Unavailable
+from sos.base.telemetry import Seldom, log
+from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.cluster.bootstrap.formation_record import is_root_pair_of
+from sos.cluster.local_member import LocalMember
+from sos.config import root_keys_file
+from sos.config.loader import Secrets
+from sos.config.root_keys_file import RootPair
+from sos.host.disk import telling_full, write_all
+
+_REVOKED_WARNING: Final = (
+    f"{ROOT_REVOKED_WORDS}, so keys, accounts and members cannot be changed: "
+    "`sos key rotate-root --data DIR` makes a new one"
+)
+_POLL_S: Final = 0.2
+
+
+class RootKey:
+    """Follows the root key through rotations, whether they arrive by log entry or by snapshot."""
+
+    def __init__(self, member: LocalMember, *, given: Secrets, clock: Clock) -> None:
+        """``given``: the node's configuration, which may hold a root pair."""
+        self._member = member
+        self._directory = str(member.data)
+        self.path = os.path.join(self._directory, root_keys_file.FILE_NAME)
+        self._given_key = given.root_access_key  # cleared after the warning
+        self._written: RootPair | None = None
+        self._is_file_ahead = False
+        self._seldom = Seldom(clock)
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Write the file, and keep it current until ``stop``. Raises: OSError, Corruption."""
+        ahead = self._pair_ahead_of_catalog()
+        self._is_file_ahead = ahead is not None
+        self._write(ahead or _pair_of(self.current()))
+        self._task = asyncio.create_task(self._follow())
+        self._task.add_done_callback(self._on_ended)
+
+    def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    def current(self) -> AccessKeyRecord:
+        """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
+        with self._member.store.view() as view:
+            return view.root_key()
+
+    def is_valid(self, access_key: str) -> bool:
+        """Whether this node's catalog has ``access_key`` as its root key, and not revoked.
+
+        An empty id stands for the first root key: release 0.2.0 accepts no other, and sends no id.
+        A node's data directory may sign in place of a revoked root key.
+        """
+        root = self.current()
+        if access_key == DIRECTORY_SIGNER:
+            return not root.enabled
+        signer = access_key or self._member.record.root_access_key
+        return root.enabled and root.access_key == signer
+
+    def warnings(self) -> list[str]:
+        with suppress(Unavailable):  # the rest of the status is still worth reporting
+            if not self.current().enabled:
+                return [_REVOKED_WARNING]
+        return []
+
+    def refresh(self) -> None:
+        """Rewrite the file if the root key has changed. The next call retries after a failure."""
+        try:
+            root = self.current()
+            self._warn_of_former_pair(root)
+            if not self._is_file_ahead and self._written != _pair_of(root):
+                self._write(_pair_of(root))
+                log.info("core.root_keys.rewritten", path=self.path, access_key=root.access_key)
+        except (OSError, Unavailable) as error:
+            self._seldom.warning("core.root_keys.stale", "", path=self.path, why=str(error))
+
+    async def _follow(self) -> None:
+        while True:
+            # A barrier also ends the wait if `sos recover` has discarded the rotation.
+            if self._is_file_ahead and await self._member.passes_barrier():
+                self._is_file_ahead = False
+            self.refresh()
+            await asyncio.sleep(_POLL_S)
+
+    def _on_ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._member.stop(error)
+
+    def _pair_ahead_of_catalog(self) -> RootPair | None:
+        """The pair in the file, if its rotation is not in the catalog, as on a wiped node."""
+        try:
+            pair = root_keys_file.read_file(self._directory)
+        except (OSError, ValueError):
+            return None
+        if not is_root_pair_of(self._member.record, pair.access_key, pair.secret_key):
+            return None
+        return None if self._is_known(pair.access_key) else pair
+
+    def _is_known(self, access_key: str) -> bool:
+        with self._member.store.view() as view:
+            return view.access_key(AccessKeyId(access_key)) is not None
+
+    def _warn_of_former_pair(self, root: AccessKeyRecord) -> None:
+        if self._given_key not in ("", root.access_key) and self._is_known(self._given_key):
+            log.warning(
+                "core.root_keys.former",
+                access_key=self._given_key,
+                why="SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY hold a former root pair, which no "
+                f"longer works: unset both, or set them to the pair in {self.path}",
+            )
+            self._given_key = ""
+
+    def _write(self, pair: RootPair) -> None:
+        """Replace the file atomically. Only its owner may read it. Raises: OSError."""
+        temporary = f"{self.path}.tmp"
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+        with telling_full(self.path):
+            descriptor = os.open(temporary, flags, 0o600)
+        try:
+            with telling_full(self.path):
+                write_all(os.pwrite, descriptor, root_keys_file.render_file(pair), 0)
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+        os.rename(temporary, self.path)
+        self._written = pair
+
+
+def _pair_of(key: AccessKeyRecord) -> RootPair:
+    return RootPair(key.access_key, key.secret_key)

@@ -1,0 +1,150 @@
+"""Answers the requests of the admin server from the state of the core."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NoReturn
+
+from sos.base.clock import Clock
+from sos.base.errors import Corruption
+from sos.catalog.schema.model import NodeId
+from sos.cluster.access_keys import AccessKeys
+from sos.cluster.bootstrap import single_node
+from sos.cluster.bootstrap.identity import DataDirectory, Empty
+from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.health.status import formed_status, waiting_status
+from sos.cluster.recovery import rebuild
+from sos.config.loader import Config
+from sos.host.disk import Disk
+from sos.link.server import LinkServer
+from sos.net.tls import CertificateWarnings
+from sos.node.core_state import CoreState
+from sos.raft.transport.node_transport import NodeTransport
+
+# A status request waits at most this long for the read barrier that decides readiness.
+_STATUS_BARRIER_S: Final = 1.0
+
+
+class CoreAdminBackend:
+    """The core's side of the admin routes. It also serves before the node belongs to a cluster."""
+
+    def __init__(
+        self,
+        state: CoreState,
+        *,
+        config: Config,
+        directory: DataDirectory,
+        disk: Disk,
+        clock: Clock,
+        transport: NodeTransport,
+        link: LinkServer,
+        metrics: CoreMetrics,
+        stop: Callable[[BaseException], NoReturn],
+    ) -> None:
+        self._state = state
+        self._config = config
+        self._directory = directory
+        self._node = directory.identity.node
+        self._disk = disk
+        self._transport = transport
+        self._link = link
+        self._metrics = metrics
+        self._stop = stop
+        s3 = config.s3
+        self._certificate = (
+            CertificateWarnings(s3.tls_cert, s3.tls_key, clock) if s3.tls_cert else None
+        )
+
+    async def is_ready(self) -> bool:
+        member = self._state.member
+        return member is not None and await member.is_ready()
+
+    async def status(self) -> dict[str, Any]:
+        member = self._state.member
+        if member is None:
+            return self._waiting_status()
+        # The answer must be quick, but a barrier could wait for an election or a long backlog.
+        is_ready = member.leader is not None and await member.is_ready(within_s=_STATUS_BARRIER_S)
+        try:
+            warnings = self.node_warnings() + self.connection_warnings()
+            return formed_status(member, is_ready=is_ready, warnings=warnings)
+        except Corruption as error:
+            self._stop(error)
+
+    async def scrape(self) -> bytes:
+        return await self._metrics.scrape(self._link.connections)
+
+    def access_keys(self) -> AccessKeys | None:
+        return self._state.access_keys
+
+    async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
+        member = self._state.member
+        return None if member is None else await member.change_requests.ask(document, access_key)
+
+    def scrub_states(self) -> list[dict[str, Any]]:
+        member = self._state.member
+        return [] if member is None else member.scrub_states()
+
+    def taken_out(self) -> list[str]:
+        member = self._state.member
+        return [] if member is None else member.decommissioned()
+
+    def start_scrub(self, request: str | None) -> str | None:
+        member = self._state.member
+        return None if member is None else member.scrubs.start_now(request)
+
+    def stop_now(self, error: BaseException) -> NoReturn:
+        self._stop(error)
+
+    def node_warnings(self) -> list[str]:
+        """Return the warnings about this node that need an operator's attention.
+
+        Unreachable peers are not included, because they have metrics of their own.
+        """
+        replica = self._state.replica
+        is_member = replica is not None and replica.member.contacts.is_listed
+        warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
+        if self._certificate is not None:
+            warnings += self._certificate.warnings()
+        if replica is None:
+            return warnings
+        member = replica.member
+        warnings += single_node.warnings(self._config.node, member.raft.members)
+        warnings += replica.root_key.warnings()
+        if member.corrupt_bodies.exists():
+            warnings.append(
+                "inline bodies in this node's catalog are corrupt: they are repaired once a "
+                "majority is serving, or else the node rebuilds as an empty member; wait, and "
+                "check its disk"
+            )
+        if member.raft.is_recovering:
+            names = ", ".join(row.name for row in member.raft.members.members)
+            warnings.append(f"after `sos recover` the first election needs all survivors: {names}")
+        return warnings
+
+    def connection_warnings(self) -> list[str]:
+        """Return one line for each peer connection that is down, with the reason."""
+        member = self._state.member
+        if member is None:
+            links = self._transport.status()
+        else:
+            links = self._transport.status(lambda peer: member.peers.clock_ms(NodeId(peer)))
+            links = tuple(map(member.contacts.as_listed, links))
+        failing = [link for link in links if link.trouble is not None]
+        if member is not None and member.contacts.is_listed:
+            # A member ignores an unanswered `--join` address, whose node may have been removed.
+            failing = [link for link in failing if link.name or link.refusal is not None]
+        return [f"{link.where}: {link.trouble}" for link in failing]
+
+    def _waiting_status(self) -> dict[str, Any]:
+        directory, waiting = self._directory, self._state.waiting_for
+        if directory.damage is not None:
+            waiting += tuple(self.connection_warnings())
+        elif isinstance(directory.identity.formation, Empty) and not waiting:
+            waiting = ("waiting for the other nodes of the seed list",)
+        return waiting_status(
+            node=self._node if directory.old is None else directory.old.node,
+            waiting=waiting,
+            is_damaged=directory.damage is not None,
+            warnings=rebuild.warnings(self._disk, self._config.node.data, is_member=False),
+        )

@@ -1,0 +1,195 @@
+"""The periodic work that only the leader does."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from sos.base import features
+from sos.base.clock import Clock
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor
+from sos.cluster import messages
+from sos.cluster.health.member_status import leader_table, member_views, reporting_members
+from sos.cluster.health.under_replication import Copies
+from sos.cluster.leader_transfer import DiskReport, HandOver, Successor, fastest
+from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.gc_watermark import FloorSamples
+from sos.cluster.schedulers.resync import MemberView
+from sos.raft.epochs import count_of
+from sos.raft.messages import encode_members
+
+
+class LeaderTasks:
+    """Drives membership, resync, lifecycle, the GC watermark and leadership transfer.
+
+    One instance serves all terms, because the transfer back-off and the GC samples must outlive a
+    term. ``reset`` clears the state that belongs to a single term.
+    """
+
+    def __init__(self, member: LocalMember, *, clock: Clock, gc_age_s: float) -> None:
+        self._member = member
+        self._transfer_policy = HandOver(clock)
+        self._gc_samples = FloorSamples(clock=clock, age_s=gc_age_s)
+        self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
+        self._loop = asyncio.get_running_loop()
+
+    def on_step_down(self) -> None:
+        self._transfer_policy.stepped_down()
+
+    def reset(self) -> None:
+        """Discard the state of the last term. Called when this node gains or loses leadership."""
+        member = self._member
+        member.catch_up.reset()
+        member.lifecycle.reset()
+        member.risks.reset()
+        member.driver.reset()
+        member.partitions.reset()
+
+    def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
+        """Run the tasks that follow each report, then send the status table to ``peers``."""
+        member = self._member
+        self._record_recovery()
+        if (level := member.feature_gate.level_to_adopt()) is not None:
+            self._propose(RaiseLevel(level=level))
+        member.driver.update(member_views(member))
+        views = member_views(member)  # Read again, because the reconciler may have added learners.
+        self._transfer_if_disk_is_bad(own_disk, views)
+        self._schedule_resyncs(views)
+        member.lifecycle.update()
+        self._update_under_replication(views)
+        member.partitions.update(reporting_members(member), member.peers.unreached())
+        frame = messages.encode_table(leader_table(member, views))
+        for peer in peers:
+            member.raft.send_app(peer, frame)
+
+    def advance_gc_watermark(self) -> None:
+        """Sample the applied index and, on the leader, raise the watermark to an old sample.
+
+        Followers sample too, so that a new leader can raise the watermark at once.
+        """
+        member = self._member
+        self._gc_samples.sample(member.raft.applied_index)
+        watermark = self._gc_samples.floor()
+        if not member.raft.is_leader or watermark is None:
+            return
+        with member.store.view() as view:
+            if watermark <= view.sweep_floor():
+                return
+        self._propose(RaiseSweepFloor(floor_index=watermark))
+
+    def continue_deferred_releases(self) -> None:
+        """On the leader, propose an entry without effect while the catalog has rows to release.
+
+        Each applied entry releases another batch, and clients write none while disks are full.
+        """
+        member = self._member
+        if member.raft.is_leader:
+            with member.store.view() as view:
+                if view.is_releasing():
+                    self._propose(RaiseSweepFloor(floor_index=view.sweep_floor()))
+
+    def transfer_before_compaction(self) -> bool:
+        """Transfer leadership to a member with free space, which will keep applying entries.
+
+        Return whether a transfer was started. On a follower, return False.
+        """
+        member = self._member
+        if not member.raft.is_leader:
+            return False
+        views = [view for view in member_views(member) if not view.is_disk_low]
+        target = fastest([one for one in self._successors(views) if not one.disk.is_old])
+        if target is None or not member.raft.transfer_leadership(target):
+            return False
+        log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
+        return True
+
+    def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
+        """Transfer leadership if the local disk is slow, full or rolled back."""
+        target = self._transfer_policy.choose(own, self._successors(views))
+        if target is not None and self._member.raft.transfer_leadership(target):
+            log.warning(
+                "core.leader.hands_over",
+                to=target,
+                sync_s=own.sync_s,
+                is_full=own.is_full,
+                is_old=own.is_old,
+            )
+
+    def _successors(self, views: list[MemberView]) -> list[Successor]:
+        member = self._member
+        # A member that is about to be removed would transfer leadership back at once, and the
+        # pre-removal verification would start over.
+        rows = (row for row in member.raft.members.members if row.name != member.changes.leaver)
+        staying = {row.node for row in rows if not row.leaving} - {member.node}
+        return [
+            Successor(node=view.node, disk=disk)
+            for view in views
+            if view.node in staying
+            and view.is_connected
+            and view.is_up_to_date
+            and view.is_fit
+            and (disk := member.peers.disk(view.node)) is not None
+        ]
+
+    def _schedule_resyncs(self, views: list[MemberView]) -> None:
+        raft = self._member.raft
+        leaving = {row.node for row in raft.members.members if row.leaving}
+        staying = [view for view in views if view.node not in leaving]
+        self._member.catch_up.update(staying, commit_index=raft.commit_index)
+
+    def _update_under_replication(self, views: list[MemberView]) -> None:
+        """Count the blobs that have too few replicas on the connected members."""
+        member = self._member
+        listed = {row.node: row for row in member.raft.members.members}
+        with member.store.view() as catalog:
+            blob_count = catalog.counters().blob_count
+        connected = [
+            Copies(
+                node=view.node,
+                blobs_owed=view.blobs_owed if member.catch_up.is_compared(view) else None,
+                is_leaving=listed[view.node].leaving,
+            )
+            for view in views
+            if view.is_connected and view.node in listed
+        ]
+        away = [view.node for view in views if not view.is_connected and view.node in listed]
+        quorum = member.raft.members.blob_quorum
+        member.risks.update(connected, away=away, quorum=quorum, blobs=blob_count)
+
+    def _record_recovery(self) -> None:
+        """After `sos recover`, commit the list of survivors before any other member list.
+
+        If every survivor supports it, the feature level that makes version ids unique across
+        epochs is committed first. See docs/internals/recovery.md.
+        """
+        raft, gate = self._member.raft, self._member.feature_gate
+        survivors = raft.list_to_record
+        if survivors is None or gate.awaits_reports():
+            return
+        if gate.applied_level() < features.FIFTH:
+            if gate.supported_level() >= features.FIFTH:
+                self._propose(RaiseLevel(level=features.FIFTH))
+                return
+            log.warning("core.recovered.ids_may_repeat", why="a survivor runs an older release")
+        nodes = [row.node for row in survivors.members]
+        log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
+        raft.propose(encode_members(survivors), lambda _: None)
+
+    def _propose(self, command: RaiseLevel | RaiseSweepFloor) -> None:
+        """Propose in the background, unless one of this type is in flight or disks are full.
+
+        A skipped or failed proposal is not retried here, because the next run repeats it.
+        """
+        kind = type(command)
+        if kind not in self._proposals and not self._member.proposer.is_held_up:
+            self._proposals[kind] = self._loop.create_task(self._commit(command))
+
+    async def _commit(self, command: RaiseLevel | RaiseSweepFloor) -> None:
+        try:
+            await self._member.propose(command)
+        except (Unavailable, OutcomeUnknown) as error:
+            log.info("core.propose.later", command=type(command).__name__, why=str(error))
+        finally:
+            del self._proposals[type(command)]

@@ -1,0 +1,120 @@
+"""Handles the requests that a node's gateways send to its core."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from sos.base.errors import EXIT_DAMAGE, FatalStop
+from sos.base.telemetry import log
+from sos.catalog.schema.keys import describe
+from sos.catalog.schema.model import BlobId
+from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.proposer import Row
+from sos.link.protocol import Answer, Barrier
+from sos.link.server import Connection
+from sos.node.core_state import CoreState
+from sos.node.crash_check import CrashCheck
+
+
+class CoreLinkHandler:
+    """The core's ``LinkHandler``. It rejects requests until the node belongs to a cluster."""
+
+    def __init__(
+        self,
+        state: CoreState,
+        *,
+        metrics: CoreMetrics,
+        catalog: Path,
+        stop: Callable[[BaseException], None],
+    ) -> None:
+        self._state = state
+        self._metrics = metrics
+        self._crash_check = CrashCheck(catalog, stop)
+        self._stop = stop
+
+    def on_gateway(self, connection: Connection) -> None:
+        log.info("core.gateway", gateway=connection.gateway)
+        if self._state.replica is not None:
+            self._crash_check.start_if_needed()
+
+    def on_gateway_lost(self, connection: Connection) -> None:
+        log.info("core.gateway_lost", gateway=connection.gateway)
+        self._metrics.forget(connection)
+        if (member := self._state.member) is not None:
+            member.jobs.gateway_lost(connection)
+            # The gateway may have known of lost replicas that it had not reported yet.
+            member.inventory_generation.advance()
+
+    def on_operations(self, connection: Connection, operations: list[Row]) -> None:
+        replica = self._state.replica
+        if replica is not None and not replica.epoch_fence.is_checking:
+            replica.member.proposer.submit(operations, connection)
+            return
+        for row in operations:
+            connection.answer(row[0], Answer.NO_LEADER)
+
+    def on_barrier(self, connection: Connection, round_number: int) -> None:
+        replica = self._state.replica
+        if replica is None:
+            connection.fail_barrier(round_number)
+            return
+        member = replica.member
+
+        def done(index: int | None) -> None:
+            if index is None:
+                connection.fail_barrier(round_number)
+            else:
+                barrier = Barrier(generation=member.store.generation, index=index)
+                connection.pass_barrier(round_number, barrier)
+
+        member.barriers.request(done)
+
+    def on_holders(
+        self,
+        connection: Connection,
+        report: int,
+        gained: tuple[BlobId, ...],
+        lost: tuple[BlobId, ...],
+    ) -> None:
+        if (member := self._state.member) is None:
+            connection.answer_holders(report, False)
+        else:
+            member.replica_reports.add(
+                gained, lost, lambda is_done: connection.answer_holders(report, is_done)
+            )
+
+    def on_job_progress(self, connection: Connection, job_id: int, values: dict[str, Any]) -> None:
+        if (member := self._state.member) is not None:
+            member.catch_up.progress(job_id, values)
+            member.scrubs.progress(job_id, values)
+            member.snapshots.take_progress(job_id, values)
+
+    def on_job_done(
+        self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
+    ) -> None:
+        if (member := self._state.member) is not None:
+            member.jobs.done(connection, job_id, is_done, values)
+
+    def on_damage(self, connection: Connection, text: str) -> None:
+        """Stop the node, because a gateway read a record that fails its checksum."""
+        self._stop(FatalStop(f"gateway: {text}", exit_code=EXIT_DAMAGE))
+
+    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None:
+        """Overwrite a corrupt catalog row with the bytes that a gateway recovered.
+
+        The request is dropped while the catalog accepts no writes. The gateway then reads the
+        corrupt row again, and reports the damage.
+        """
+        member = self._state.member
+        if member is None or member.ticker.is_stopped:
+            return
+        try:
+            if member.disk_admission.can_apply() and member.store.restore_row(row_key, original):
+                log.error("core.catalog.restored", row=describe(row_key))
+        except FatalStop as error:
+            self._stop(error)
+
+    def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None:
+        self._metrics.answer(connection, scrape, samples)

@@ -1,0 +1,369 @@
+"""Builds the components of a cluster member and connects them to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from sos.base.clock import Clock, IdSource
+from sos.base.limits import MIB
+from sos.catalog.schema.codec import decode_formation, has_long_report
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.bootstrap.identity import DataDirectory, Formed
+from sos.cluster.clocks import ClusterClock
+from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.health.blob_probes import Reach
+from sos.cluster.health.digests import DigestMonitor
+from sos.cluster.health.disk_admission import DiskAdmission
+from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.member_status import member_views
+from sos.cluster.health.partitions import Cuts
+from sos.cluster.health.under_replication import Risks
+from sos.cluster.inbox import Inbox
+from sos.cluster.jobs import Jobs
+from sos.cluster.local_member import CorruptBodiesMarker, InventoryGeneration, LocalMember
+from sos.cluster.member_list import to_raft_list
+from sos.cluster.membership.discovery import Contacts
+from sos.cluster.membership.pending_change import Changes
+from sos.cluster.membership.reconciler import MemberDriver
+from sos.cluster.membership.removal_check import LastLook
+from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.peer_state import Peers
+from sos.cluster.proposer import OwnProposals, Proposer
+from sos.cluster.read_barrier import Barriers
+from sos.cluster.recovery.epoch_fencing import EpochFence
+from sos.cluster.root_key_sync import RootKey
+from sos.cluster.schedulers.compaction import Compaction
+from sos.cluster.schedulers.lifecycle import Expiry
+from sos.cluster.schedulers.log_holds import LogHolds
+from sos.cluster.schedulers.replica_reports import HolderReports
+from sos.cluster.schedulers.resync import CatchUp
+from sos.cluster.schedulers.scrub import Scrubs
+from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
+from sos.cluster.ticker import Ticker
+from sos.config.loader import Config
+from sos.config.model import common_settings
+from sos.host.disk_sizes import disk_sizes
+from sos.link.server import LinkServer
+from sos.node.gateway_state import GatewayState
+from sos.node.leader_tasks import LeaderTasks
+from sos.node.member_list_watcher import MemberListWatcher
+from sos.node.periodic import Reporter, periodic_tasks
+from sos.node.replica import Replica
+from sos.raft.api import RaftListener, RaftSettings
+from sos.raft.log.journal import FileJournal
+from sos.raft.members import MemberList
+from sos.raft.messages import decode_members
+from sos.raft.node import RaftNode
+from sos.raft.transport.node_transport import NodeTransport
+
+# Raft gathers entries for this long before it applies them in one catalog transaction. A
+# transaction has a fixed cost of about 0.9 ms of CPU, mostly in the kernel, so larger batches are
+# cheaper per write. Reads are not delayed, because a barrier forces the entries that it needs.
+_APPLY_GATHER_S: Final = 0.04
+# Lifecycle rules are evaluated once in this many GC periods, which is hourly by default. So a new
+# rule takes effect within an hour, and so does an expiration that falls due at midnight.
+_GC_PERIODS_PER_LIFECYCLE_RUN: Final = 60
+
+
+def build_replica(
+    *,
+    config: Config,
+    directory: DataDirectory,
+    journal: FileJournal,
+    store: CatalogStore,
+    transport: NodeTransport,
+    link: LinkServer,
+    clock: Clock,
+    ids: IdSource,
+    disk: MeasuredDisk,
+    is_new_cluster: bool,
+    stop: Callable[[BaseException], None],
+) -> Replica:
+    """Build a replica that has not started yet. Must be called on the event loop.
+
+    Some components depend on each other in a cycle. The lambdas below refer to variables that are
+    assigned further down, which is safe because no constructor calls its callbacks.
+    """
+    identity = directory.identity
+    assert isinstance(identity.formation, Formed)
+    node, data = identity.node, Path(config.node.data)
+
+    # Consensus and the request path.
+    ticker = Ticker(lambda: replica.tick())
+    disk_space = DiskWatch(config.node.data, sizes=disk_sizes(config))
+    listed = store.members()
+    raft = RaftNode(
+        self_id=node,
+        members=to_raft_list(listed.members, epoch=listed.epoch),
+        recovered=decode_members(identity.recovered) if identity.recovered else None,
+        journal=journal,
+        machine=store,
+        links=transport,
+        clock=clock,
+        ids=ids,
+        settings=RaftSettings(
+            apply_gather_s=_APPLY_GATHER_S,
+            entry_room_bytes=disk_space.floor_bytes,
+            vote_room_bytes=min(disk_space.floor_bytes // 8, MIB),
+        ),
+        installed_at=installed_at(store.boundary),
+        listener=_RaftEvents(ticker, lambda: member),
+    )
+    peers = Peers(clock=clock)
+    cluster_clock = ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms)
+    feature_gate = FeatureGate(
+        node=node,
+        raft=raft,
+        store=store,
+        peers=peers,
+        connected=transport.connected,
+        is_new_cluster=is_new_cluster,
+    )
+    proposer = Proposer(
+        raft,
+        clock=clock,
+        lowest_level=feature_gate.supported_level,
+        may_hear_more=feature_gate.awaits_reports,
+    )
+    barriers = Barriers(raft)
+    core_proposals = OwnProposals(
+        proposer, clock=clock, session=ids.random_bytes(8), applied=lambda: raft.applied_index
+    )
+
+    # Background work. Gateway 0 runs the jobs, and the core schedules them.
+    jobs = Jobs(link)
+    inventory_generation = InventoryGeneration(identity.boot)
+    replica_reports = HolderReports(
+        core_proposals.propose,
+        node=node,
+        boot=identity.boot,
+        are_counted=partial(_are_replicas_recorded, store, node),
+        on_doubt=inventory_generation.advance,
+        last_sequence=partial(_last_report_sequence, store, node),
+    )
+    catch_up = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancel)
+    lifecycle = Expiry(
+        clock=clock,
+        now_ms=cluster_clock.majority_time_ms,
+        start_job=jobs.start,
+        cancel_job=jobs.cancel,
+        period_s=config.test.sweep_period_s * _GC_PERIODS_PER_LIFECYCLE_RUN,
+    )
+    scrubs = Scrubs(
+        node=node,
+        start_job=jobs.start,
+        broadcast=partial(_broadcast, raft, transport),
+        clock=clock,
+        ids=ids,
+    )
+    snapshots = SnapshotFetch(
+        raft=raft,
+        store=store,
+        sources=lambda: contacts.connected_members(),
+        start_job=jobs.start,
+        cancel_job=jobs.cancel,
+        on_installed=lambda: gateway_state.switch_generation(),
+    )
+    compaction = Compaction(
+        store=store,
+        disk=disk_space,
+        clock=clock,
+        on_swapped=lambda: gateway_state.switch_generation(keep_old_s=0.0),
+    )
+    log_holds = LogHolds(raft=raft, store=store, clock=clock)
+
+    # Membership.
+    contacts = Contacts(
+        node=node,
+        config=config,
+        raft=raft,
+        store=store,
+        transport=transport,
+        clock=clock,
+        peers=peers,
+    )
+    changes = Changes(clock=clock)
+    risks = Risks(clock=clock, start_job=jobs.start)
+    blob_probes = Reach(jobs.start, clock)
+    driver = MemberDriver(
+        node=node,
+        clock=clock,
+        raft=raft,
+        store=store,
+        contacts=contacts,
+        peers=peers,
+        catch_up=catch_up,
+        changes=changes,
+        views=lambda: member_views(member),
+        risks=risks,
+        reach=blob_probes,
+        last_look=LastLook(catch_up, scrubs),
+        away_s_min=config.test.wiped_away_s,
+        # A learner must support every command that is in the catalog or on its way there.
+        level=lambda: max(feature_gate.applied_level(), proposer.level),
+    )
+    change_requests = ChangeRequests(
+        raft,
+        changes,
+        barrier=barriers.request,
+        situation=driver.situation,
+        removed=lambda: None if member_list.removal_reason is None else node,
+        told_leader=peers.table_sender,
+        running=lambda: _reachable_members(member),
+        who_answers=transport.who_answers,
+        is_valid_root=lambda access_key: root_key.is_valid(access_key),
+    )
+
+    member: LocalMember = LocalMember(
+        node=node,
+        record=decode_formation(identity.formation.record),
+        data=data,
+        stop=stop,
+        journal=journal,
+        store=store,
+        raft=raft,
+        ticker=ticker,
+        proposer=proposer,
+        core_proposals=core_proposals,
+        barriers=barriers,
+        feature_gate=feature_gate,
+        transport=transport,
+        inbox=Inbox(
+            raft=raft,
+            proposer=proposer,
+            peers=peers,
+            snapshots=snapshots,
+            scrubs=scrubs,
+            contacts=contacts,
+            change_requests=change_requests,
+            log_holds=log_holds,
+        ),
+        peers=peers,
+        cluster_clock=cluster_clock,
+        link=link,
+        jobs=jobs,
+        contacts=contacts,
+        changes=changes,
+        change_requests=change_requests,
+        driver=driver,
+        disk=disk_space,
+        disk_admission=DiskAdmission(
+            disk=disk_space, store=store, peers=peers, compaction=compaction
+        ),
+        sync_times=disk.times,
+        digests=DigestMonitor(node, peers),
+        corrupt_bodies=CorruptBodiesMarker(data / "catalog"),
+        blob_probes=blob_probes,
+        partitions=Cuts(clock),
+        risks=risks,
+        inventory_generation=inventory_generation,
+        replica_reports=replica_reports,
+        catch_up=catch_up,
+        lifecycle=lifecycle,
+        scrubs=scrubs,
+        snapshots=snapshots,
+        log_holds=log_holds,
+        compaction=compaction,
+    )
+
+    # The parts that drive the components.
+    root_key: RootKey = RootKey(member, given=config.secrets, clock=clock)
+    gateway_state: GatewayState = GatewayState(member, domain=config.s3.domain)
+    member_list: MemberListWatcher = MemberListWatcher(
+        member,
+        gateway_state,
+        disk=disk,
+        data=config.node.data,
+        was_member_at_start=any(row.node == node for row in listed.members),
+    )
+    leader_tasks = LeaderTasks(member, clock=clock, gc_age_s=config.test.orphan_age_s)
+    reporter = Reporter(
+        member,
+        leader_tasks,
+        member_list,
+        gateway_state,
+        clock=clock,
+        settings=common_settings(config.s3),
+    )
+    replica: Replica = Replica(
+        member,
+        clock=clock,
+        root_key=root_key,
+        epoch_fence=EpochFence(
+            member,
+            directory=directory,
+            data=config.node.data,
+            refresh_member_list=member_list.refresh,
+        ),
+        member_list=member_list,
+        gateway_state=gateway_state,
+        leader_tasks=leader_tasks,
+        reporter=reporter,
+        tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+    )
+    return replica
+
+
+class _RaftEvents(RaftListener):
+    """Routes each of Raft's callbacks to the component that handles it."""
+
+    def __init__(self, ticker: Ticker, member: Callable[[], LocalMember]) -> None:
+        self._ticker = ticker
+        self._member = member
+
+    def schedule_tick(self) -> None:
+        self._ticker.tick_soon()
+
+    def schedule_tick_after(self, delay_s: float) -> None:
+        self._ticker.tick_after(delay_s)
+
+    def on_app_message(self, peer: str, payload: bytes) -> None:
+        self._member().inbox.receive(peer, payload)
+
+    def on_need_snapshot(self, leader: str, first_index: int) -> None:
+        self._member().snapshots.need(NodeId(leader), first_index)
+
+    def flush_results(self) -> None:
+        member = self._member()
+        member.inbox.flush()
+        member.link.flush()
+
+    def may_elect(self, last_index: int, last_term: int) -> bool:
+        return self._member().contacts.may_elect(last_index, last_term)
+
+    def free_bytes(self) -> int:
+        return self._member().disk.room_bytes()
+
+    def has_apply_space(self) -> bool:
+        return self._member().disk_admission.can_apply()
+
+    def is_slow_to_apply(self, payload: bytes) -> bool:
+        return has_long_report(payload)
+
+
+def _are_replicas_recorded(store: CatalogStore, node: NodeId, blobs: Sequence[BlobId]) -> bool:
+    if not blobs:
+        return True
+    with store.view() as view:
+        return all(view.is_counted(node, blob) for blob in blobs)
+
+
+def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:
+    with store.view() as view:
+        return view.report_sequence(node)
+
+
+def _broadcast(raft: RaftNode, transport: NodeTransport, payload: bytes) -> None:
+    for peer in transport.connected():
+        raft.send_app(peer, payload)
+
+
+def _reachable_members(member: LocalMember) -> MemberList:
+    reachable = {member.node, *member.connected()}
+    rows = member.raft.members.members
+    return MemberList(members=tuple(row for row in rows if row.node in reachable))
