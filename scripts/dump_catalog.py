@@ -1,6 +1,7 @@
-"""Prints the rows of a node's catalog as JSON lines; read-only, also next to a running node.
+"""Prints the rows of a node's catalog as JSON lines. It is read-only and safe on a running node.
 
-Secrets are left out. Every row is checked; a damaged one is printed with what is wrong, and the exit code is 1.
+Secrets are omitted. Every row is verified. A corrupt row is printed with its error, and the exit
+code is then 1.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from pathlib import Path
 from sos.base.errors import Corruption
 from sos.base.packing import PackingError, unpack
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.environment import (
     begin,
     generation_directory,
@@ -29,7 +31,7 @@ BYTES_SHOWN = 48
 
 
 def plain(value: object) -> object:
-    """``value`` as JSON can hold it; long bytes are cut."""
+    """Convert ``value`` for JSON, truncating long byte strings."""
     if isinstance(value, bytes):
         tail = f"... {len(value)} bytes" if len(value) > BYTES_SHOWN else ""
         return value[:BYTES_SHOWN].hex() + tail
@@ -39,17 +41,17 @@ def plain(value: object) -> object:
 
 
 def readable_key(row_key: bytes) -> str:
-    """The part of a database key that a person wants to see."""
+    """Return the readable part of a database key."""
     rest = row_key[keys.PREFIX_BYTES :]
     if row_key.startswith(keys.OBJECT):
         return f"{int.from_bytes(rest[:8], 'big')}/{rest[8:].decode(errors='backslashreplace')}"
-    if row_key.startswith((keys.META, keys.BUCKET, keys.MEMBER, keys.ACCESS_KEY, keys.ACCOUNT)):
+    if row_key.startswith((keys.META, keys.BUCKET, keys.MEMBER, keys.ACCESS_KEY, ACCOUNTS.prefix)):
         return rest.decode(errors="backslashreplace")
     return rest[:16].hex() if row_key.startswith(keys.INLINE) else rest.hex()
 
 
 def content(row_key: bytes, value: bytes) -> object:
-    """The decoded body of a row. Raises: Corruption."""
+    """Return the decoded body of a row. Raises: Corruption."""
     body = records.unseal(row_key, value)
     if row_key in SECRET_ROWS:
         return "left out"
@@ -65,7 +67,7 @@ def content(row_key: bytes, value: bytes) -> object:
 
 
 def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
-    """Every row of a data directory's catalog, of a catalog directory, or of a snapshot file."""
+    """Yield every row of a data directory, a catalog directory or a snapshot file."""
     if path.is_file():
         environment = open_copy(path)
     else:
@@ -80,7 +82,7 @@ def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
 
 
 def main() -> int:
-    """The exit code."""
+    """Run the script and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("path", type=Path, help="data directory, catalog directory or snapshot")
     parser.add_argument("--table", choices=sorted(keys.TABLES.values()), help="only this table")

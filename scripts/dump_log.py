@@ -1,8 +1,8 @@
-"""Prints the entries of a node's journal as JSON lines: index, term, kind, decoded commands.
+"""Prints the entries of a node's journal as JSON lines: index, term, kind and decoded commands.
 
-Read-only, also next to a running node; nothing is repaired. Secrets and bodies are left out. Entries that later ones
-superseded are not shown. The last line tells the vote. The exit code is 1 if something behind the last entry, or
-within an entry, does not parse (behind it: also what was being written right now).
+The script is read-only and safe on a running node. It omits secrets, bodies and superseded entries.
+The last line shows the vote. The exit code is 1 if an entry, or data after the last entry, does not
+parse. On a running node, that data can be a write in progress.
 """
 
 from __future__ import annotations
@@ -17,8 +17,7 @@ from enum import Enum
 from pathlib import Path
 
 from sos.base.packing import PackingError
-from sos.catalog.schema.codec import decode_entry, decode_members
-from sos.catalog.schema.command_codec import decode_command
+from sos.catalog.schema.codec import decode_command, decode_entry, decode_members
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.log.format import (
     HEADER_BYTES,
@@ -44,7 +43,7 @@ class Segment:
 
 
 def plain(value: object, name: str = "") -> object:
-    """``value`` as JSON can hold it, without what must not be shown."""
+    """Convert ``value`` for JSON, omitting secrets and bodies."""
     if name in SECRET_FIELDS:
         return "left out"
     if isinstance(value, bytes):
@@ -60,7 +59,7 @@ def plain(value: object, name: str = "") -> object:
 
 
 def content(entry: bytes) -> dict[str, object]:
-    """Kind and content of an entry. Raises: PackingError."""
+    """Return the kind and content of an entry. Raises: PackingError."""
     if entry == NO_OP:
         return {"kind": "no-op"}
     payload = entry.removeprefix(COMMAND)
@@ -83,7 +82,7 @@ def content(entry: bytes) -> dict[str, object]:
 
 
 def segments(directory: Path) -> list[Segment]:
-    """Those in force, in order. Raises: ValueError."""
+    """Return the live segments in order. Raises: ValueError."""
     found = []
     for path in sorted(directory.glob(f"*{SEGMENT_SUFFIX}")):
         with path.open("rb") as file:
@@ -96,7 +95,9 @@ def segments(directory: Path) -> list[Segment]:
 
 
 def entries(segment: Segment, stop: int) -> Iterator[tuple[int, int, bytes]]:
-    """Index, term and payload of the records before ``stop``. Raises: ValueError behind the last one."""
+    """Yield index, term and payload of the records before ``stop``. Raises: ValueError at bad
+    data.
+    """
     header, data = segment.header, memoryview(segment.path.read_bytes())
     seed, offset, index = (
         segment_seed(header.incarnation, header.segment_id),
@@ -116,7 +117,7 @@ def entries(segment: Segment, stop: int) -> Iterator[tuple[int, int, bytes]]:
 
 
 def dump(directory: Path, first: int, last: int) -> int:
-    """Print what lies between; how many problems there were."""
+    """Print the selected entries and return the number of problems."""
     found = segments(directory)
     problems = 0
     for at, segment in enumerate(found):
@@ -146,7 +147,7 @@ def dump(directory: Path, first: int, last: int) -> int:
 
 
 def main() -> int:
-    """The exit code."""
+    """Run the script and return the exit code."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

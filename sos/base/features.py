@@ -1,10 +1,11 @@
-"""Feature levels: what this build applies, and how it tells what a newer one wrote. Pure.
+"""Feature levels: what this build can apply, and how it recognizes data from a newer one. Pure.
 
-A command, or a behaviour of the state machine, has the level of the release that brought it. All members must apply
-the same, so the leader proposes a command only when the lowest level among the members reaches it; from the first
-such command on the catalog carries that level, and a build below it neither starts on it nor is admitted. Until then
-a cluster may go back to the release before. The same holds for a file or record whose new form an older release
-would read wrongly: its writer changes over with the level. Rules: docs/on-disk-format.md, "Versions".
+Each command version and each behaviour of the state machine has the level of the release that
+introduced it. All members must apply the log identically, so the leader proposes a command only
+when every member supports its level. The first such command raises the catalog's level. From then
+on, an older build can neither start on the catalog nor join. Until then, the cluster can be
+downgraded. Likewise, a new file or record format is written only once its level is active. See
+docs/on-disk-format.md, "Versions".
 """
 
 from __future__ import annotations
@@ -13,16 +14,16 @@ from typing import Final
 
 from sos.base.errors import MadeByNewer, NotYet
 
-FIRST: Final = 1  # of every release that does not tell its own
-SECOND: Final = 2  # multipart uploads, versions, tags, bucket settings, limited keys and accounts
-THIRD: Final = 3  # accounts, and what a gateway of the second would overlook: access settings, lifecycle, locks
-FOURTH: Final = 4  # small bodies in whole pages of the catalog
-FIFTH: Final = 5  # numbers of commands, and so version ids, never come again after `sos recover`
-SIXTH: Final = 6  # the uploads of a deleted bucket go by and by
+FIRST: Final = 1  # Also the level of a release that reports none.
+SECOND: Final = 2  # Multipart uploads, versions, tags, bucket settings and restricted keys.
+THIRD: Final = 3  # Accounts, access settings, lifecycle and object lock.
+FOURTH: Final = 4  # Inline bodies are cut to fill whole catalog pages.
+FIFTH: Final = 5  # Command numbers, and thus version ids, are not reused after `sos recover`.
+SIXTH: Final = 6  # The uploads of a deleted bucket are removed incrementally.
 # Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
 SEVENTH: Final = 7
-LEVEL: Final = SEVENTH  # the highest this build applies
-UNKNOWN: Final = 1 << 16  # of what this build does not know: above every level there is
+LEVEL: Final = SEVENTH  # The highest level that this build can apply.
+UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 
 class StorageClassNotYet(NotYet):
@@ -34,13 +35,13 @@ class StorageClassNotYet(NotYet):
 
 
 def check_level(what: str, level: int) -> None:
-    """Raises: MadeByNewer, if this build does not apply ``level``."""
+    """Raise MadeByNewer if this build cannot apply ``level``."""
     if level > LEVEL:
         shown = "unknown to this one" if level >= UNKNOWN else f"feature level {level}"
         raise MadeByNewer(what, shown)
 
 
 def check_version(what: str, version: object, known: int) -> None:
-    """A file's version, after its checksum was found right. Raises: MadeByNewer."""
+    """Raise MadeByNewer if ``version`` is above ``known``. Verify the data's checksum first."""
     if isinstance(version, int) and version > known:
         raise MadeByNewer(what, f"version {version}")

@@ -1,4 +1,4 @@
-"""The one door to msgpack: pack plain values, unpack hostile bytes with one declared error. Pure."""
+"""The only module that uses msgpack. Unpacking untrusted bytes raises only PackingError. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class PackingError(ValueError):
 
 
 def pack(value: object) -> bytes:
-    """The canonical bytes of ``value``: None, bool, int, float, str, bytes, list, tuple, dict."""
+    """Return the canonical bytes of None, bool, int, float, str, bytes, list, tuple or dict."""
     packed: bytes = _packer.pack(value)
     if len(packed) > _KEPT_BYTES_MAX:
         _replace_packer()
@@ -30,16 +30,16 @@ def _replace_packer() -> None:
     _packer = msgpack.Packer(use_bin_type=True)
 
 
-# One for all: making one per value, as ``packb`` does, allocates 256 KiB each time (a tenth of a core's CPU). It
-# runs under the interpreter's lock from beginning to end, and forgets what it could not pack.
+# The packer is shared because ``packb`` allocates 256 KiB for every value. Sharing is safe: a call
+# holds the GIL throughout, and a failed call resets the packer.
 _packer = msgpack.Packer(use_bin_type=True)
 
 
 def unpack(data: bytes | bytearray | memoryview) -> Any:  # noqa: ANN401 - schemas check what they take from it
-    """The one value in ``data``; lists stay lists, no extension types.
+    """Return the single value in ``data``. Arrays become lists, and extension types are rejected.
 
-    Raises: PackingError for anything else. Lengths inside are bounded by ``len(data)``, so that a
-    short frame cannot announce a huge array.
+    Lengths are bounded by ``len(data)``, so a short frame cannot announce a huge array. Raises:
+    PackingError.
     """
     try:
         return msgpack.unpackb(data, raw=False, strict_map_key=False, ext_hook=_refuse_extension)
@@ -50,10 +50,10 @@ def unpack(data: bytes | bytearray | memoryview) -> Any:  # noqa: ANN401 - schem
 
 
 def unpack_each(values: Sequence[bytes]) -> list[Any]:
-    """``unpack`` of each, in one pass of the library: a third less for the small values of a page of rows.
+    """Unpack many values in one pass, which is a third faster for a page of small rows.
 
-    Only for bytes that passed a checksum of ours: two values that are broken in ways that match are not told from
-    two good ones. Raises: PackingError, without telling which.
+    Use this only for bytes that passed a checksum, because two malformed values can parse as two
+    valid ones when joined. Raises: PackingError, which does not identify the value.
     """
     size_bytes = sum(map(len, values))
     unpacker = msgpack.Unpacker(
@@ -66,7 +66,7 @@ def unpack_each(values: Sequence[bytes]) -> list[Any]:
         raise
     except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
         raise PackingError(f"not msgpack: {type(error).__name__}") from error
-    # It stops before an incomplete value and says nothing.
+    # The unpacker stops silently before an incomplete value.
     if len(unpacked) != len(values) or unpacker.tell() != size_bytes:
         raise PackingError("not one complete value each")
     return unpacked

@@ -1,9 +1,9 @@
-"""``@value()``: a dataclass that the type checker freezes, cheap to define and to make. Pure.
+"""The ``@value()`` decorator: a dataclass that only the type checker treats as frozen. Pure.
 
-``mypy --strict`` refuses an assignment to a field as it does for ``dataclass(frozen=True)``; only the run time does not
-look again here. That one sets each field through ``object.__setattr__`` (3.4 us for ten fields, against 1.5 us), and
-compiles six methods per class: of 200 classes that was two fifths of what a process of a node needed to start
-(docs/decisions/0015, 0051).
+``mypy --strict`` rejects an assignment to a field, but nothing checks at run time.
+``dataclass(frozen=True)`` is avoided because it sets each field through ``object.__setattr__``,
+which doubles the cost of construction, and compiles six methods per class, which slows process
+start.
 """
 
 from __future__ import annotations
@@ -18,15 +18,17 @@ _Class = TypeVar("_Class")
 
 @dataclass_transform(kw_only_default=True, frozen_default=True, field_specifiers=(field,))
 def value(*, kw_only: bool = True) -> Callable[[type[_Class]], type[_Class]]:
-    """Make a class a dataclass with slots, compared and hashed by all its fields, which nobody assigns again."""
+    """Make a class an immutable dataclass with slots that is compared and hashed by all fields."""
     make = dataclass(slots=True, kw_only=kw_only, eq=False, repr=False)
 
     def decorate(cls: type[_Class]) -> type[_Class]:
-        # Before the class gets its slots, for which it is made again: afterwards each would cost as much as a field.
+        # Set the methods before ``dataclass`` recreates the class with slots. It is slower
+        # afterwards.
         methods: Any = cls
         methods.__eq__, methods.__hash__, methods.__repr__ = _is_equal, _hash, _text
         made: Any = make(cls)
-        names = [f.name for f in fields(made)] or ["__class__"]  # without fields all are equal
+        # Instances without fields are all equal.
+        names = [f.name for f in fields(made)] or ["__class__"]
         made._content = attrgetter(*names)  # noqa: SLF001 - made here
         return made  # type: ignore[no-any-return]
 
@@ -44,6 +46,6 @@ def _hash(self: Any) -> int:  # noqa: ANN401
 
 
 def _text(self: Any) -> str:  # noqa: ANN401
-    """As a dataclass shows itself."""
+    """Format the value like the ``repr`` of a dataclass."""
     shown = ", ".join([f"{f.name}={getattr(self, f.name)!r}" for f in fields(self) if f.repr])
     return f"{type(self).__qualname__}({shown})"

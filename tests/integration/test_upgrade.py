@@ -192,6 +192,18 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
         assert not [node.name for node in cluster.nodes if (node.data / "quarantine").exists()]
 
 
+# Source code that writes version 1 of DeleteObject (tag 5) as version 9, at the next level.
+NEW_DELETE_VERSION = f"""
+def _encode_next(delete, encode=COMMAND_REGISTRY.encoders[DeleteObject]):
+    array = encode(delete)
+    return [5, 9, *array[2:]] if array[:2] == [5, 1] else array
+
+COMMAND_REGISTRY.encoders[DeleteObject] = _encode_next
+COMMAND_REGISTRY.decoders[5, 9] = COMMAND_REGISTRY.decoders[5, 1]
+COMMAND_REGISTRY.levels[5, 9] = {NEXT}
+"""
+
+
 @pytest.fixture(scope="module")
 def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with a release after this one: it encodes DeleteObject in a way that only it knows, of the next level."""
@@ -199,30 +211,11 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(
         REPOSITORY / "sos", tree / "sos", ignore=shutil.ignore_patterns("__pycache__", "*.pyc")
     )
-    _patch(
-        tree / "sos" / "base" / "features.py",
-        "\nLEVEL: Final = SEVENTH",
-        f"\nLEVEL: Final = {NEXT}",
-    )
-    commands = tree / "sos" / "catalog" / "schema" / "command_codec.py"
-    _patch(commands, "return (5, 1, *plain)", "return (5, 9, *plain)")
-    _patch(
-        commands,
-        "    (5, 1): _delete_object,",
-        "    (5, 1): _delete_object, (5, 9): _delete_object,",
-    )
-    _patch(
-        commands,
-        "\n_LEVEL_OF_START",
-        f"\nCOMMAND_LEVELS[5, 9] = {NEXT}\n_LEVEL_OF_START",
-    )
+    with (tree / "sos" / "base" / "features.py").open("a") as features:
+        features.write(f"LEVEL = {NEXT}\n")
+    with (tree / "sos" / "catalog" / "schema" / "commands.py").open("a") as commands:
+        commands.write(NEW_DELETE_VERSION)
     return tree
-
-
-def _patch(file: Path, old: str, new: str) -> None:
-    text = file.read_text()
-    assert text.count(old) == 1, f"{file} has no longer: {old}"
-    file.write_text(text.replace(old, new))
 
 
 def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release: Path) -> None:

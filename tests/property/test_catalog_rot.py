@@ -201,7 +201,7 @@ def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
     run(store, log, create_bucket(), put("one"), put("other"))
     with store.view() as view:
-        _, (_, value), _ = view._rows(keys.REQUEST, keys.REQUEST)  # no search ends beside it
+        _, (_, value), _ = view.scan_rows(keys.REQUEST, keys.REQUEST)  # no search ends beside it
     write_over(store.file, value, value[:-1] + bytes([value[-1] ^ 1]))
 
     with closing(store):

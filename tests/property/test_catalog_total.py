@@ -521,7 +521,7 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
         with store.view() as view:
             assert view.scan_digest() == view.digests().record_sum
             problems: list[tuple[str, str]] = []
-            audit(view._transaction, lambda *what: problems.append(what), lambda _: None)
+            audit(view.transaction, lambda *what: problems.append(what), lambda _: None)
             assert problems == []
     first_answers: dict[RequestId, bytes] = {}
     for group, answered in zip(groups, answers, strict=True):

@@ -205,7 +205,7 @@ class Run:
             assert view.counters().blob_count == sum(not one.is_marker for one in everything)
             assert view.scan_digest() == view.digests().record_sum
             problems: list[tuple[str, str]] = []
-            audit(view._transaction, lambda *what: problems.append(what), lambda _: None)
+            audit(view.transaction, lambda *what: problems.append(what), lambda _: None)
             assert problems == []
 
 

@@ -1,6 +1,6 @@
-"""Reads every record of a catalog at rest: checksums, sums, counters, and that what is named is there.
+"""Audits a whole catalog: checksums, the record sum, counters and references between rows.
 
-For ``sos verify``, in a child process: LMDB may die of a signal on damaged pages.
+``sos verify`` runs this in a child process, because damaged pages can crash LMDB with a signal.
 """
 
 from __future__ import annotations
@@ -17,21 +17,22 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, State, record_hash
+from sos.catalog.schema.tables import TABLES_BY_PREFIX
 from sos.catalog.store.environment import Transaction
+from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_row
-from sos.catalog.store.views import RowReader
 
 _PROGRESS_ROWS: Final = 5000
 _ID: Final = struct.Struct(">QQ")
-_MIX: Final = 0x9E3779B97F4A7C15  # odd: a multiplication by it loses nothing modulo 2^64
+_MIX: Final = 0x9E3779B97F4A7C15  # An odd multiplier is invertible modulo 2^64.
 _WORD: Final = (1 << 64) - 1
 
-Tell = Callable[[str, str], None]  # where, what
+Tell = Callable[[str, str], None]  # Takes the location and the description of a problem.
 
 
 @dataclass(slots=True, kw_only=True)
 class _Totals:
-    """What the rows add up to."""
+    """The totals computed from the rows."""
 
     record_sum: int = 0
     buckets: int = 0
@@ -42,12 +43,13 @@ class _Totals:
     blobs: int = 0
     blob_bytes: int = 0
     forgotten: int = 0
-    # Over all references and over all counts: equal sums, equal references. No memory per blob is needed.
+    # Sums of blob id hashes over all references and over all reference counts. Comparing them
+    # checks the counts without any memory per blob.
     references: int = 0
     counts: int = 0
-    versions: int = 0  # noncurrent ones, and delete markers
+    versions: int = 0  # Noncurrent versions and delete markers.
     versions_of_buckets: int = 0
-    older: int = 0  # noncurrent ones
+    older: int = 0  # Noncurrent versions.
     older_of_keys: int = 0
     settings: int = 0
     settings_of_buckets: int = 0
@@ -60,7 +62,7 @@ class _Totals:
 
 
 def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) -> bool:
-    """Whether nothing was found; each find is told to ``tell``. Raises: LmdbError."""
+    """Report each problem to ``tell``, and return whether there was none. Raises: LmdbError."""
     totals = _Totals()
     state: State | None = None
     is_sound = True
@@ -90,7 +92,7 @@ def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) 
     if state is None:
         tell("", "the row that says where the catalog stands is missing")
         return False
-    if is_sound:  # else the sums cannot be right, and say nothing new
+    if is_sound:  # After a bad row, the totals are bound to differ.
         for problem in _compare(totals, state):
             tell("", problem)
             is_sound = False
@@ -98,7 +100,7 @@ def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) 
 
 
 def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
-    """Add a row to the totals; what it names and is not there."""
+    """Add a row to the totals. Return a description of any dangling reference, or ""."""
     table = row_key[: keys.PREFIX_BYTES]
     if table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION):
         return _take_object(transaction, totals, row_key, value)
@@ -131,8 +133,6 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
     elif table == keys.SETTING:
         records.decode_setting(row_key, value)
         totals.settings += 1
-    elif table == keys.ACCOUNT:
-        records.decode_account(row_key, value)
     elif table == keys.FORGOTTEN:
         totals.forgotten += 1
     elif row_key[0] not in keys.TABLES:
@@ -143,13 +143,13 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
 
 
 def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
-    """A row about multipart uploads, or about nothing that is added up."""
+    """Handle a row of a multipart upload, or of a table that has no totals."""
     table = row_key[: keys.PREFIX_BYTES]
     if table == keys.UPLOAD:
         record = upload_records.decode_upload(row_key, value)
         totals.uploads += 1
         if transaction.get(keys.abandoned_key(record.bucket_id)) is not None:
-            totals.uploads_of_buckets += 1  # its bucket went, and the counter with it
+            totals.uploads_of_buckets += 1  # The counter was deleted with the bucket.
     elif table in (keys.UPLOADS_OF, keys.UPLOADS_OF_DEEP):
         if not is_pointer(row_key, keys.UPLOADS_OF):
             uploads = upload_records.decode_uploads_of(row_key, value)
@@ -158,10 +158,10 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
                 return "lists an upload that has no row"
     elif table == keys.PART:
         return _take_part(transaction, totals, row_key, value)
-    elif table == keys.MANIFEST:
-        upload_records.decode_manifest(row_key, value)
     elif table == keys.FINISHED_UPLOAD:
         upload_records.decode_finished_upload(row_key, value)
+    elif table in TABLES_BY_PREFIX:
+        TABLES_BY_PREFIX[table].decode(row_key, value)
     return ""
 
 
@@ -191,7 +191,7 @@ def _take_reference(
 
 
 def is_pointer(row_key: bytes, root: bytes) -> bool:
-    """Whether a row of a tree leads to a deeper node."""
+    """Return whether a row of a tree points to a deeper node."""
     node_bytes = 8 if row_key.startswith(root) else keys.NODE_BYTES
     return len(row_key) - keys.PREFIX_BYTES - node_bytes > PIECE
 
@@ -217,14 +217,14 @@ def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, valu
 
 
 def _mixed(blob: bytes) -> int:
-    """A number that stands for a blob in a sum."""
+    """Return a hash of a blob id for the reference sums."""
     numbers: tuple[int, int] = _ID.unpack(blob)
     high, low = numbers
     return ((high * _MIX ^ low) * _MIX) & _WORD
 
 
 def _compare(totals: _Totals, state: State) -> list[str]:
-    """What the rows give and the counters say otherwise."""
+    """Return the differences between the computed totals and the stored counters."""
     pairs = {
         "sum over the records": (totals.record_sum % SUM_MODULUS, state.record_sum),
         "number of buckets": (totals.buckets, state.bucket_count),

@@ -1,7 +1,8 @@
-"""Marks that have a catalog looked at: read in full, whatever its size (docs/decisions/0094); or searched for rotten small bodies (0112).
+"""Marker files that request a full check of the catalog, or a search for corrupt inline bodies.
 
-On damaged pages LMDB may end its process by a signal, and nothing says then what it was reading. A mark is a hint: the
-disk may not take it.
+Damaged pages can kill the process with a signal, which leaves no record of what LMDB was reading. A
+marker makes the next start check the catalog whatever its size. Markers are only hints, because
+writing one can fail.
 """
 
 from __future__ import annotations
@@ -11,14 +12,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-# As ``Popen.returncode`` tells them.
+# These are values of ``Popen.returncode``.
 CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
 MARK_NAME: Final = "suspect"
 _ROTTEN_NAME: Final = "rotten"
 
 
 def suspect(catalog: Path) -> None:
-    """``catalog``: its directory, here and below."""
+    """Request a full check. In this module, ``catalog`` is the catalog's directory."""
     _leave(catalog / MARK_NAME)
 
 
@@ -27,12 +28,12 @@ def is_suspect(catalog: Path) -> bool:
 
 
 def clear(catalog: Path) -> None:
-    """All of it was read and is sound, or that cannot be found out in time."""
+    """Remove the request, after the check passed or could not finish in time."""
     _remove(catalog / MARK_NAME)
 
 
 def note_rotten_bodies(catalog: Path) -> None:
-    """A start has passed some."""
+    """Record that the startup check tolerated corrupt inline bodies."""
     _leave(catalog / _ROTTEN_NAME)
 
 
@@ -41,7 +42,7 @@ def has_rotten_bodies(catalog: Path) -> bool:
 
 
 def clear_rotten_bodies(catalog: Path) -> None:
-    """All are put back."""
+    """Record that all corrupt inline bodies are repaired."""
     _remove(catalog / _ROTTEN_NAME)
 
 

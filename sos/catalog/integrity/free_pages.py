@@ -1,7 +1,8 @@
-"""Each page of a catalog's file has one use at most: LMDB writes wherever its list of free pages says, and that has no checksum.
+"""Checks that no page of the catalog's file is used twice.
 
-No read of a row meets rot there, and the next writes go over sound rows. Reads the file by itself, as ``mdb.c`` of
-LMDB 0.9 lays it out, while nobody writes it (docs/decisions/0094).
+LMDB's free list has no checksum. Reading rows never reveals corruption in that list, and later
+writes would overwrite intact rows. This module parses the file directly, following ``mdb.c`` of
+LMDB 0.9. No process may write the file meanwhile.
 """
 
 from __future__ import annotations
@@ -16,23 +17,28 @@ from typing import Final
 from sos.base.errors import Corruption
 
 _META_PAGES: Final = 2
-# Magic and version of the format, where they stand with words of 64 bits.
+# The magic number and format version, as laid out on 64-bit systems.
 _LAYOUT: Final = struct.pack("=II", 0xBEEFC0DE, 1)
 _LAYOUT_AT: Final = 16
-# ``MDB_meta``: size of a page, root of the free pages, root of the rows, last page, transaction.
+# ``MDB_meta``: page size, root of the free list, root of the rows, last page and transaction id.
 _META: Final = struct.Struct("=40xI36xQ40xQQQ")
-_HEAD: Final = struct.Struct("=Q2xHH2x")  # ``MDB_page``: number, flags, end of the offsets of nodes
-_OVERFLOW_HEAD: Final = struct.Struct("=Q4xI")  # number, how many pages
-# ``MDB_node``: bytes of the value and flags (in a branch both are its child), bytes of the key.
+# ``MDB_page``: page number, flags and end of the node offsets.
+_HEAD: Final = struct.Struct("=Q2xHH2x")
+_OVERFLOW_HEAD: Final = struct.Struct("=Q4xI")  # The page number and the page count.
+# ``MDB_node``: value size, flags and key size. In a branch, the first two hold the child's page
+# number.
 _NODE: Final = struct.Struct("=IHH")
 _NUMBER: Final = struct.Struct("=Q")
 _NO_ROOT: Final = (1 << 64) - 1
-_BRANCH: Final = 0x01  # of a page
-_BIG: Final = 0x01  # of a node: its value lies in overflow pages
+_BRANCH: Final = 0x01  # A page flag.
+_BIG: Final = 0x01  # A node flag: the value is in overflow pages.
 
 
 def check_pages(file: Path) -> None:
-    """Of a file that LMDB opens, and that has all pages in use; one of another layout passes. Raises: Corruption, OSError."""
+    """Check the pages of a file that LMDB can open and that is not truncated.
+
+    A file with another layout passes. Raises: Corruption, OSError.
+    """
     with file.open("rb", buffering=0) as opened:
         if not _has_layout(opened.fileno()):
             return
@@ -44,16 +50,19 @@ def check_pages(file: Path) -> None:
 
 
 def lacks_only_free_pages(file: Path) -> bool:
-    """Of a file that ends before its last page: LMDB writes none that one transaction took and freed. Raises: OSError."""
+    """Return whether all pages beyond the end of the file are free. Raises: OSError.
+
+    That is legal, because LMDB does not write a page that one transaction both allocates and frees.
+    """
     with file.open("rb", buffering=0) as opened, suppress(Corruption, struct.error):
         return _has_layout(opened.fileno()) and _Pages(opened.fileno()).lacks_only_free()
     return False
 
 
 def highest_page(file: Path) -> tuple[int, int]:
-    """The highest page that a meta page names as the last one, and the page size.
+    """Return the highest last-page number among the meta pages, and the page size.
 
-    Both are 0 for a file without meta pages, or of another layout. Raises: OSError.
+    Both are 0 for a file that has no meta pages or another layout. Raises: OSError.
     """
     with file.open("rb", buffering=0) as opened:
         first = os.pread(opened.fileno(), _META.size, 0)
@@ -76,7 +85,8 @@ class _Pages:
         self._page_bytes: int = first[0]
         newest = max(first, _META.unpack_from(self._read(1)), key=lambda meta: meta[-1])
         _, self._free_root, self._root, last, _ = newest
-        if last > self._file_bytes // _NUMBER.size:  # more than it could list as free
+        # The file is too small to list that many free pages.
+        if last > self._file_bytes // _NUMBER.size:
             raise Corruption(f"page {last} is named as the last one")
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
@@ -91,7 +101,9 @@ class _Pages:
         return sum(number >= whole for number in self._free()) == len(self._is_taken) - whole
 
     def _free(self) -> Iterator[int]:
-        """Take the free pages, and those that list them; the numbers of the former."""
+        """Claim the free pages and the pages of the free list. Return the numbers of the free
+        pages.
+        """
         for offset, size_bytes in self._values(self._free_root):
             (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
@@ -102,7 +114,7 @@ class _Pages:
                 yield number
 
     def _values(self, root: int) -> Iterator[tuple[int, int]]:
-        """Take the pages of a tree; where in the file each of its values begins, and its bytes."""
+        """Claim the pages of a tree, and return the file offset and size of each value."""
         waiting = [] if root == _NO_ROOT else [root]
         while waiting:
             number = waiting.pop()
@@ -123,7 +135,7 @@ class _Pages:
                     yield number * self._page_bytes + start, low
 
     def _take_own(self, number: int) -> bytes:
-        """A page that begins with its number: a write frees the page of that number."""
+        """Claim a page whose header must hold its own number, because a write frees that number."""
         self._take(number)
         page = self._read(number)
         if _NUMBER.unpack_from(page) != (number,):

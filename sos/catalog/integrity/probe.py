@@ -1,12 +1,16 @@
-"""Opens a catalog for the first time after a start: ``python -m sos.catalog.integrity.probe DIR``, in a child process.
-With ``--copy FILE``: reads a copy that came from another node, every record of it. With ``--running DIR``: the
-same of a catalog that its core writes meanwhile.
+"""Checks a catalog in a child process: ``python -m sos.catalog.integrity.probe``.
 
-LMDB has no checksums of its own: on damaged pages it may abort or die of SIGBUS. A child that ends by a signal,
-or with ``EXIT_DAMAGE``, means that the catalog is damaged; one line on standard error says what was found. It
-reads what every start needs, begins a write to read the list of free pages, and up to
-``SCANNED_BYTES_MAX``, or where it is suspect, adds up every record and accounts for every page:
-where a page of keys is damaged, rows are missing that nobody would miss. Of a larger one it reads the first row of every table.
+    DIR             the startup check, before the core opens the catalog
+    --copy FILE     every record of a snapshot from another node
+    --running DIR   every record of a catalog that its core is writing
+
+LMDB has no checksums, and damaged pages can make it abort or die of SIGBUS. If the child ends with
+a signal or ``EXIT_DAMAGE``, the catalog is damaged. One line on standard error gives the finding.
+
+The startup check reads the rows that every start needs, and begins a write to load the free list.
+If the catalog is marked as suspect or is no larger than ``SCANNED_BYTES_MAX``, it also sums every
+record and accounts for every page, because a damaged page can hide rows silently. Otherwise it
+reads the first row of each table.
 """
 
 from __future__ import annotations
@@ -43,9 +47,10 @@ from sos.catalog.store.views import View
 
 
 def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
-    """Check the catalog in ``directory`` in this process; who is listed in it.
+    """Check the catalog in ``directory`` in this process, and return its members.
 
-    ``will_serve``: its node starts, so other members can put rotten small bodies back; those only leave a mark (decision 112).
+    With ``will_serve``, the node is starting and can repair corrupt inline bodies from other
+    members, so those only leave a marker.
 
     Raises: Corruption, FileNotFoundError, MadeByNewer, Shortage.
     """
@@ -78,7 +83,7 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
 
 
 def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
-    """``spares``: rotten small bodies. Raises: Corruption, OSError."""
+    """Check everything. ``spares`` tolerates corrupt inline bodies. Raises: Corruption, OSError."""
 
     def spare(bad: BadRow) -> bool:
         if not (spares and is_small_body(bad.row_key, bad.value)):
@@ -91,7 +96,7 @@ def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
 
 
 def _check_suspect(view: View, path: Path) -> None:
-    """Raises: Corruption, with the last way out for whoever has nothing else."""
+    """Check a suspect catalog. Raises: Corruption, whose message gives the last-resort remedy."""
     try:
         _check_all(view, path)
     except Corruption as error:
@@ -102,17 +107,19 @@ def _check_suspect(view: View, path: Path) -> None:
 
 
 def check_running(directory: Path) -> None:
-    """Every record of one moment, and their sum. Raises: Corruption, Unavailable, LmdbError."""
+    """Verify every record in one view, and their sum. Raises: Corruption, Unavailable,
+    LmdbError.
+    """
     with closing(CatalogReader(directory)) as reader, reader.view() as view:
         check_sum(view, directory)
 
 
 def main() -> int:
-    """The exit code of the child."""
+    """Run the check and return the exit code."""
     try:
         match sys.argv[1:]:
             case ["--copy", file]:
-                os.nice(10)  # minutes for a large one; requests go first
+                os.nice(10)  # A large catalog takes minutes, and client requests have priority.
                 verify_snapshot(file)
             case ["--running", directory]:
                 check_running(Path(directory))

@@ -1,8 +1,12 @@
-"""A catalog of which no record but small bodies is damaged, written anew without those, for `sos recover` (docs/decisions/0095).
+"""Rewrites a catalog whose only damage is in inline bodies, for `sos recover`.
 
-Each such body is taken from the catalog of another member, where one is given and has it sound. Else it becomes a blob in files that nobody holds: what names it stays, answers with an integrity error, and is
-listed by the scrub. ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the generation after the one in use, which stays in use.
-It prints a ``Mended`` as JSON; as with ``probe``, LMDB may end it by a signal.
+Each corrupt body is taken from another member's catalog if an intact one is given. Otherwise the
+body becomes a blob without holders. Its objects then remain, fail reads with an integrity error,
+and are listed by the scrub.
+
+``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the next generation without
+switching to it, and prints a ``Mended`` as JSON. As with ``probe``, LMDB can kill the process with
+a signal.
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import Mended
+from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -44,15 +49,16 @@ from sos.catalog.store.seek import rows_of
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 
-_ROWS: Final = 10_000  # of one transaction: up to 160 MB
+_ROWS: Final = 10_000  # The rows per transaction, which take up to 160 MB.
 _TOLD_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
-_Naming = tuple[bytes, ObjectRecord | PartRecord]  # a row that names a body, with its key
+# The key and record of a row that references a body.
+_Reference = tuple[bytes, ObjectRecord | PartRecord]
 
 
 def mend(directory: Path, others: Sequence[View]) -> Mended:
-    """Raises: Corruption, LmdbError, OSError."""
+    """Write the repaired generation. Raises: Corruption, LmdbError, OSError."""
     generation = read_pointer(directory)
     file = generation_directory(directory, generation) / DATA_FILE
     path = make_generation(directory, generation + 1)
@@ -61,15 +67,16 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
         closing(open_writer(path, expected_bytes=used_bytes(old))) as new,
     ):
         check_length(old, file)
-        copied, left_out = _copy_sound(begin(old), new)
+        copied, left_out = _copy_intact(begin(old), new)
         with View(begin(new), 0) as view:
             check_format(view)
             state = view.state()
         adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
-        mender = _Mender(transaction, replace(state, record_sum=copied))
-        found, count = mender.mend_missing(others)
-        # A body's checksum may be damaged with it; nothing else explains a wrong sum.
+        repair = _BodyRepair(RowWriter(transaction, replace(state, record_sum=copied)))
+        found, count = repair.repair_missing(others)
+        # A wrong sum is tolerated only if a body was damaged, since its checksum may be damaged
+        # too.
         if not (adds_up or found or count):
             raise Corruption("records are missing or of another time")
         audit(transaction, _refuse, lambda number: _tell("checking", number))
@@ -79,8 +86,11 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
     return Mended(state.index, state.term, count, adds_up)
 
 
-def _copy_sound(source: Transaction, target: Environment) -> tuple[int, int]:
-    """All rows but damaged bodies; what those that were copied add to the record sum, and the others. Raises: Corruption."""
+def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
+    """Copy all rows except corrupt bodies. Return the record sums of the copied and skipped rows.
+
+    Raises: Corruption.
+    """
     rows, copied, left_out = enumerate(rows_of(source, b"", b"\x00")), 0, 0
     while page := list(islice(rows, _ROWS)):
         transaction = begin(target, write=True)
@@ -97,7 +107,7 @@ def _copy_sound(source: Transaction, target: Environment) -> tuple[int, int]:
 
 
 def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
-    """Raises: Corruption, for another row that is damaged."""
+    """Return whether a row is a corrupt inline body. Raises: Corruption for other corrupt rows."""
     if is_sealed(row_key, value):
         return False
     if not row_key.startswith(keys.INLINE):
@@ -105,53 +115,63 @@ def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
     return True
 
 
-class _Mender(RowWriter):
-    def mend_missing(self, others: Sequence[View]) -> tuple[int, int]:
-        """Of the small bodies that are named and not there: how many came from ``others``, and how many are given up."""
-        naming: dict[tuple[BlobId, int], list[_Naming]] = {}
-        for row_key, record in self._bereft():
+class _BodyRepair:
+    def __init__(self, rows: RowWriter) -> None:
+        self._rows = rows
+        self._blobs = BlobWriter(rows)
+
+    def repair_missing(self, others: Sequence[View]) -> tuple[int, int]:
+        """Replace the missing inline bodies. Return how many were found and how many are lost."""
+        naming: dict[tuple[BlobId, int], list[_Reference]] = {}
+        for row_key, record in self._rows_without_body():
             assert record.blob is not None
             naming.setdefault((record.blob, record.size_bytes), []).append((row_key, record))
         found = 0
         for (blob, size_bytes), rows in naming.items():
-            body = _sound_body(others, blob)
+            body = _intact_body(others, blob)
             if body is not None and len(body) == size_bytes:
-                self.perform(AddInline(blob, body))
-                self.perform(SetInlineCount(blob, len(rows)))
+                self._blobs.perform(AddInline(blob, body))
+                self._blobs.perform(SetInlineCount(blob, len(rows)))
                 found += 1
             else:
-                self._give_up(blob, size_bytes, rows)
-        self.finish()
+                self._mark_lost(blob, size_bytes, rows)
+        self._rows.finish()
         return found, len(naming) - found
 
-    def _give_up(self, blob: BlobId, size_bytes: int, rows: Sequence[_Naming]) -> None:
-        """Make it a blob without holders."""
+    def _mark_lost(self, blob: BlobId, size_bytes: int, rows: Sequence[_Reference]) -> None:
+        """Turn a lost inline body into a blob without holders."""
         for row_key, record in rows:
             if isinstance(record, PartRecord):
-                self._replace(row_key, upload_records.encode_part(replace(record, inline=False)))
+                self._rows.replace(
+                    row_key, upload_records.encode_part(replace(record, inline=False))
+                )
             else:
-                self._replace(row_key, records.encode_object(replace(record, inline=False)))
+                self._rows.replace(row_key, records.encode_object(replace(record, inline=False)))
         lost = BlobRecord(
             blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=len(rows), inline=False
         )
-        self.perform(AddBlob(lost))
-        for member in self.members():
-            self.perform(AddOwed(member.node, blob, size_bytes))
+        self._blobs.perform(AddBlob(lost))
+        for member in self._rows.members():
+            self._blobs.perform(AddOwed(member.node, blob, size_bytes))
 
-    def _bereft(self) -> Iterator[_Naming]:
-        """Rows that name a small body which is not there."""
+    def _rows_without_body(self) -> Iterator[_Reference]:
+        """Yield the rows that reference a missing inline body."""
         for table in (keys.OBJECT, keys.OBJECT_DEEP, keys.VERSION, keys.PART):
             decode = upload_records.decode_part if table == keys.PART else records.decode_object
-            for row_key, value in self._rows(table, table):
+            for row_key, value in self._rows.scan_rows(table, table):
                 if table in (keys.OBJECT, keys.OBJECT_DEEP) and is_pointer(row_key, keys.OBJECT):
                     continue
                 record = decode(row_key, value)
-                if record.inline and record.blob and self.inline_row(record.blob) is None:
+                if record.inline and record.blob and self._rows.inline_row(record.blob) is None:
                     yield row_key, record
 
 
-def _sound_body(catalogs: Sequence[View], blob: BlobId) -> bytes | None:
-    """Of whatever time they are: an id never names other bytes, and the checksum of a row covers it."""
+def _intact_body(catalogs: Sequence[View], blob: BlobId) -> bytes | None:
+    """Return the body from any catalog that has it intact.
+
+    The catalog's age does not matter: an id always names the same bytes, and the checksum covers
+    the id.
+    """
     for catalog in catalogs:
         with suppress(Corruption, LmdbError):
             if (body := catalog.inline_body(blob)) is not None:
@@ -169,7 +189,7 @@ def _tell(doing: str, rows: int) -> None:
 
 
 def main() -> int:
-    """The exit code of the child; the reason for another one than 0 is on standard output, too."""
+    """Run the repair and return the exit code. The reason for a failure goes to standard output."""
     try:
         directory, *files = map(Path, sys.argv[1:])
         with ExitStack() as stack:

@@ -1,6 +1,6 @@
-"""A small body that has rotted here is put back as it was, from the row of another member (docs/decisions/0109).
+"""Restores a corrupt inline body from another member's row.
 
-No entry of the log is needed, for nothing changes that members compare: the row gets its own old bytes.
+No log entry is needed. The row gets its original bytes back, so no digest changes.
 """
 
 from __future__ import annotations
@@ -12,20 +12,22 @@ from sos.catalog.schema import keys
 from sos.catalog.schema.records import CHECKSUM_BYTES, bad_row, is_sealed
 from sos.catalog.store.environment import Transaction
 
-# More is rather a page that two rows share, or a write that went astray: LMDB must not free such pages.
-# Zeros alone are lost sectors: a page in use begins with its number.
+# More damage than this suggests a page that two rows share or a misdirected write, and LMDB must
+# not free such pages. Damage that is all zeros indicates lost sectors, because a page in use begins
+# with its number.
 _ROTTEN_BYTES_MAX: Final = 512
 
 
 def bad_small_body(error: Corruption) -> BadRow | None:
-    """``error``, if it is about the row of a small body."""
+    """Return ``error`` if it concerns the row of an inline body, or else None."""
     return error if isinstance(error, BadRow) and error.row_key.startswith(keys.INLINE) else None
 
 
 def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
-    """Whether ``offered`` is what the value ``rotten`` was, and little else can be damaged.
+    """Return whether ``offered`` is the original of ``rotten``, and the damage is confined to it.
 
-    The other member may be at another index, and count other references: so the checksum must be the same, or all the rest.
+    The other member can be at another index and have another reference count. Therefore either the
+    checksum or all the other bytes must match.
     """
     if len(offered) != len(rotten) or not is_sealed(row_key, offered):
         return False
@@ -36,7 +38,10 @@ def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
 
 
 def restore(transaction: Transaction, row_key: bytes, offered: bytes) -> bool:
-    """False: the row is sound by now, or gone. Raises: Corruption, if ``offered`` is not its original; LmdbError."""
+    """Restore a row. Return False if it is already intact or has been deleted.
+
+    Raises: Corruption if ``offered`` is not the original; LmdbError.
+    """
     rotten = transaction.get(row_key)
     if rotten is None or is_sealed(row_key, rotten):
         return False

@@ -1,5 +1,7 @@
-"""Has ``probe`` read every record, in a process of its own: millions would hold this one's interpreter, and on damaged
-pages LMDB may die of a signal."""
+"""Runs a full ``probe`` in a child process.
+
+Millions of records would block this interpreter, and damaged pages can crash LMDB with a signal.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +18,15 @@ _SCAN_S_MAX: Final = 3600.0
 
 
 async def scan_copy(file: Path) -> None:
-    """A copy that no process writes. Raises: Corruption; Unavailable: nothing is known."""
+    """Verify a snapshot file. Raises: Corruption; Unavailable if the check was inconclusive."""
     await _scan("--copy", file)
 
 
 async def scan_running(directory: Path) -> None:
-    """A catalog beside its writer, which reuses no page meanwhile. Raises: Corruption; Unavailable: nothing is known."""
+    """Verify a live catalog. Its writer cannot reuse pages meanwhile.
+
+    Raises: Corruption; Unavailable if the check was inconclusive.
+    """
     await _scan("--running", directory)
 
 

@@ -1,10 +1,17 @@
-"""Rules of access keys and accounts. Pure."""
+"""The rules for access keys and accounts. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.catalog.rules.view import CatalogView, Decision, PutAccessKey, PutAccount, SetRootKey
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    PutAccessKey,
+    PutRow,
+    SetRootKey,
+)
 from sos.catalog.schema.commands import (
     CompleteUpload,
     CopyObject,
@@ -30,10 +37,14 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import ACCOUNTS
 
 
 def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
-    """The account whose key a command names; None: it may not take effect. A revocation holds from its own log index on."""
+    """Return the account of an access key, or None if the key is unknown or revoked.
+
+    A revocation takes effect at its own log position.
+    """
     if access_key == ANONYMOUS:
         return NOBODY
     record = view.access_key(access_key)
@@ -43,12 +54,12 @@ def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
 def owner_of_object(
     view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId, acl: str
 ) -> AccountId:
-    """Objects belong to the bucket's owner, unless the bucket has ACLs: then each says whose it is by having one."""
+    """Return the owner of a new object: the writer if it has an ACL, else the bucket's owner."""
     return account_in(view, bucket, access_key) if acl else AccountId("")
 
 
 def account_in(view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId) -> AccountId:
-    """The account of a key as rows within a bucket name it; "": that of the bucket."""
+    """Return a key's account as the bucket's rows store it, where "" means the bucket's owner."""
     account = account_of(view, access_key)
     if account is None or account == bucket.owner:
         return AccountId("")
@@ -63,7 +74,10 @@ def others_refusal(
     *,
     spares_others: bool,
 ) -> Rejection | None:
-    """Why what is there may not be replaced or deleted by one who may only add (UG: acl-overview, WRITE on a bucket)."""
+    """Reject a write that ``spares_others`` if another account owns the current version.
+
+    See S3 User Guide, ACL overview, on the WRITE permission for a bucket.
+    """
     if not spares_others or current is None or current.is_marker:
         return None
     account = account_of(view, command.access_key) or ROOT_ACCOUNT
@@ -71,13 +85,14 @@ def others_refusal(
     return None if account == owner else Rejection.OBJECT_OF_OTHERS
 
 
+@rule_for(CreateAccessKey)
 def decide_create_access_key(
     view: CatalogView, command: CreateAccessKey, position: Position
 ) -> Decision:
-    """An id is used once: a revoked one cannot come back to life with another secret."""
+    """Create an access key. An id is used only once, so a revoked key cannot be revived."""
     if view.access_key(command.access_key) is not None:
         return Decision(Rejection.ACCESS_KEY_EXISTS)
-    if command.account and view.account(account_number(command.account)) is None:
+    if command.account and view.get(ACCOUNTS, account_number(command.account)) is None:
         return Decision(Rejection.NO_SUCH_ACCOUNT)
     record = AccessKeyRecord(
         access_key=command.access_key,
@@ -95,6 +110,7 @@ def decide_create_access_key(
     return Decision(Done(existed=False), [PutAccessKey(record)])
 
 
+@rule_for(RotateRootKey)
 def decide_rotate_root_key(
     view: CatalogView, command: RotateRootKey, position: Position
 ) -> Decision:
@@ -117,10 +133,11 @@ def decide_rotate_root_key(
     )
 
 
+@rule_for(RevokeAccessKey)
 def decide_revoke_access_key(
     view: CatalogView, command: RevokeAccessKey, position: Position
 ) -> Decision:
-    """Revoking a revoked key succeeds again; an unknown one is refused."""
+    """Revoke an access key. Repeating that succeeds, but an unknown key is rejected."""
     record = view.access_key(command.access_key)
     if record is None:
         return Decision(Rejection.INVALID_ACCESS_KEY)
@@ -129,13 +146,16 @@ def decide_revoke_access_key(
     return Decision(Done(), [PutAccessKey(replace(record, enabled=False))])
 
 
+@rule_for(CreateAccount)
 def decide_create_account(
     view: CatalogView, command: CreateAccount, position: Position
 ) -> Decision:
-    """Ids are made from names, so one name is one account for ever."""
-    if view.account(account_number(command.account)) is not None:
+    """Create an account. Ids are derived from names, so a name always means the same account."""
+    if view.get(ACCOUNTS, account_number(command.account)) is not None:
         return Decision(Rejection.ACCOUNT_EXISTS)
     record = AccountRecord(
         account=command.account, name=command.name, created_ms=command.created_ms
     )
-    return Decision(Done(existed=False), [PutAccount(record)])
+    return Decision(
+        Done(existed=False), [PutRow(ACCOUNTS, account_number(record.account), record, is_new=True)]
+    )

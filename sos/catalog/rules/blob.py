@@ -1,10 +1,11 @@
-"""Rules of blobs: naming, counting references, holders, the sweep floor. Pure."""
+"""The rules for blobs: registration, reference counts, holders and the GC watermark. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from itertools import groupby
 
+from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AddBlob,
     AddHolder,
@@ -28,17 +29,21 @@ from sos.catalog.schema.results import Done, Rejection
 
 
 def write_quorum(members: tuple[Member, ...]) -> int:
-    """How many staying members must hold a blob: a majority of all, or all that stay where those are fewer.
+    """Return how many non-leaving members must hold a blob.
 
-    A leaving member is still counted in the majority until it is removed, but holds nothing that lasts
-    (protocols.md 3.6).
+    That is a majority of all members, or all non-leaving members if those are fewer. A leaving
+    member counts toward the size of the majority until it is removed, but its replicas do not
+    count.
     """
     staying = sum(not member.leaving for member in members)
     return min(len(members) // 2 + 1, staying)
 
 
 def decide_naming(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
-    """Whether a command may name a blob that is not in the catalog yet, and the rows that makes (protocols.md, 4)."""
+    """Return the writes that register a new blob, or a rejection.
+
+    See docs/internals/blob-lifecycle.md.
+    """
     if view.is_taken(body.blob) or view.was_forgotten(body.blob):
         return Rejection.BLOB_ALREADY_NAMED
     if first_index_of(body.blob) < view.sweep_floor():
@@ -63,7 +68,7 @@ def decide_naming(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
 
 
 def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]:
-    """Whether a command may bring ``body``, and the rows that makes."""
+    """Return the writes that store or register ``body``, or a rejection."""
     if body is None:
         return []
     if isinstance(body, InlineBody):
@@ -74,17 +79,17 @@ def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]
 
 
 def size_of(body: Body | None) -> int:
-    """In bytes."""
+    """Return the size of a body in bytes."""
     if isinstance(body, InlineBody):
         return len(body.data)
     return 0 if body is None else body.size_bytes
 
 
 class References:
-    """Adds and releases references of one command to blobs that exist, and makes the writes of the sum.
+    """Collects one command's changes to the reference counts of existing blobs.
 
-    One command may release the same blob many times (DeleteObjects), or take and release it (a copy onto a key
-    that shares its blob): the rows change once, by the difference.
+    A command can release a blob many times (DeleteObjects), or both take and release it (a copy
+    onto a key that shares the blob). Each row is written once, with the net change.
     """
 
     __slots__ = ("_deltas", "_view")
@@ -94,17 +99,17 @@ class References:
         self._deltas: dict[BlobId, int] = {}
 
     def take(self, blob: BlobId | None) -> None:
-        """One more reference; None is an empty object."""
+        """Add a reference. None stands for an empty object."""
         if blob is not None:
             self._deltas[blob] = self._deltas.get(blob, 0) + 1
 
     def release(self, blob: BlobId | None) -> None:
-        """One reference less; None is an empty object."""
+        """Remove a reference. None stands for an empty object."""
         if blob is not None:
             self._deltas[blob] = self._deltas.get(blob, 0) - 1
 
     def writes(self) -> list[Write]:
-        """The writes, in the order in which blobs were first touched."""
+        """Return the writes, in the order in which the blobs were first touched."""
         writes: list[Write] = []
         for blob, delta in self._deltas.items():
             if delta:
@@ -129,12 +134,14 @@ class References:
             )
 
 
+@rule_for(ReportHolders)
 def decide_report_holders(
     view: CatalogView, command: ReportHolders, position: Position
 ) -> Decision:
-    """A node reports its own copies; a report not newer than the last one changes nothing (protocols.md, 4.1).
+    """Record the replicas that a node reports. A report that is not newer changes nothing.
 
-    A blob in both lists is lost: owing a copy that exists costs a comparison, counting one that does not, data.
+    A blob in both lists counts as lost. Wrongly recording a replica as missing costs only a
+    comparison, but wrongly counting one can lose data.
     """
     node = command.node
     if command.sequence <= view.report_sequence(node):
@@ -143,7 +150,7 @@ def decide_report_holders(
     writes: list[Write] = [SetReportSequence(node, command.sequence)]
     holds = dict.fromkeys(command.gained, True)
     holds.update(dict.fromkeys(command.lost, False))
-    # In the order of the command: the digest of every release covers the rows in it.
+    # Keep the command's order, because the chain digest of every release depends on it.
     for has_copy, blobs in groupby(holds, holds.__getitem__):
         if has_copy:
             writes.append(AddHolder(node, tuple(blobs)))
@@ -161,10 +168,11 @@ def decide_report_holders(
     return Decision(Done(), writes)
 
 
+@rule_for(RaiseSweepFloor)
 def decide_raise_sweep_floor(
     view: CatalogView, command: RaiseSweepFloor, position: Position
 ) -> Decision:
-    """The floor only rises, and never above the log: a floor of the future would refuse every upload."""
+    """Raise the GC watermark, but not above the log index, which would reject every upload."""
     floor = min(command.floor_index, position.index)
     if floor <= view.sweep_floor():
         return Decision(Done(existed=False))

@@ -1,4 +1,4 @@
-"""Rules of buckets. Pure."""
+"""The rules for buckets. Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sos.catalog.rules.access_keys import account_of
+from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
@@ -33,7 +34,8 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection
 
-# Who may do what depends on these: a request that was judged before one of them changed is judged again.
+# Authorization depends on these settings. A request that was authorized before one of them changed
+# must be authorized again.
 _ACCESS_SETTINGS: Final = frozenset(
     {
         BucketSetting.POLICY,
@@ -45,7 +47,7 @@ _ACCESS_SETTINGS: Final = frozenset(
 
 
 class Admitted(Protocol):
-    """A command of a request that was admitted to a bucket by what the bucket says about access."""
+    """A command whose request was authorized against a bucket's access settings."""
 
     @property
     def access_key(self) -> AccessKeyId: ...
@@ -58,9 +60,9 @@ class Admitted(Protocol):
 
 
 def admitted(view: CatalogView, command: Admitted) -> BucketRecord | Rejection:
-    """The bucket of a command, unless its key is not valid any more or access was changed since it was admitted.
+    """Return the command's bucket, unless the key was revoked or the authorization is stale.
 
-    As long as nobody said who may do what, there is nothing to admit others than the owner by.
+    A bucket that never had access settings admits only its owner.
     """
     account = account_of(view, command.access_key)
     bucket = view.bucket(command.bucket)
@@ -74,12 +76,13 @@ def admitted(view: CatalogView, command: Admitted) -> BucketRecord | Rejection:
 
 
 def is_admitted(bucket: BucketRecord, account: AccountId, access_epoch: int) -> bool:
-    """Whether what was admitted at ``access_epoch`` still is."""
+    """Return whether an authorization made at ``access_epoch`` is still valid."""
     return access_epoch == bucket.access_epoch and (access_epoch > 0 or account == bucket.owner)
 
 
+@rule_for(CreateBucket)
 def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Position) -> Decision:
-    """A new, empty bucket; what an existing one of the same owner answers is the handler's (s3.md 1.1.2)."""
+    """Create an empty bucket. The S3 handler chooses the response if the owner already has it."""
     owner = account_of(view, command.access_key)
     if owner is None or owner == NOBODY:
         return Decision(Rejection.INVALID_ACCESS_KEY)
@@ -100,7 +103,7 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
         owner=owner,
         access_epoch=0 if _ACCESS_SETTINGS.isdisjoint(settings) else bucket_id,
         configured=sum(1 << setting.value for setting in settings),
-        versioning=Versioning.ENABLED  # object lock needs it, for ever
+        versioning=Versioning.ENABLED  # Object lock requires versioning.
         if BucketSetting.OBJECT_LOCK in settings
         else Versioning.NEVER,
     )
@@ -108,8 +111,9 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
     return Decision(Done(existed=False), [*rows, PutBucket(record)])
 
 
+@rule_for(DeleteBucket)
 def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Position) -> Decision:
-    """Any object, version or delete marker blocks it (S3 API: DeleteBucket); uploads in progress do not, they are aborted with it."""
+    """Delete a bucket that has no objects, versions or delete markers, and abort its uploads."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -127,6 +131,7 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
     return Decision(Done(), writes)
 
 
+@rule_for(SetVersioning)
 def decide_set_versioning(
     view: CatalogView, command: SetVersioning, position: Position
 ) -> Decision:
@@ -141,10 +146,11 @@ def decide_set_versioning(
     return Decision(Done(), [PutBucket(replace(bucket, versioning=command.versioning))])
 
 
+@rule_for(PutBucketSetting)
 def decide_put_bucket_setting(
     view: CatalogView, command: PutBucketSetting, position: Position
 ) -> Decision:
-    """Set or remove a configuration document; removing one that is not there changes nothing."""
+    """Set or remove a configuration document. Removing an absent one changes nothing."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -166,15 +172,15 @@ def decide_put_bucket_setting(
 def recounted(
     bucket: BucketRecord, objects: int, size_bytes: int, *, versions: int = 0, uploads: int = 0
 ) -> PutBucket:
-    """The bucket with its counters changed by these differences."""
+    """Return the write that adds these differences to the bucket's counters."""
     object_count = bucket.object_count + objects
     bytes_now = bucket.size_bytes + size_bytes
     version_count = bucket.version_count + versions
     upload_count = bucket.upload_count + uploads
-    assert object_count >= 0, "a bucket counts fewer than no objects"
-    assert bytes_now >= 0, "a bucket counts fewer than no bytes"
-    assert version_count >= 0, "a bucket counts fewer than no versions"
-    assert upload_count >= 0, "a bucket counts fewer than no uploads"
+    assert object_count >= 0, "a bucket has a negative number of objects"
+    assert bytes_now >= 0, "a bucket has a negative number of bytes"
+    assert version_count >= 0, "a bucket has a negative number of versions"
+    assert upload_count >= 0, "a bucket has a negative number of uploads"
     return PutBucket(
         BucketRecord(
             name=bucket.name,

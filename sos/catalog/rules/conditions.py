@@ -1,4 +1,4 @@
-"""S3's conditions on writes, deletes and copy sources (s3.md 4.2, 4.3). Pure."""
+"""Evaluates S3's preconditions on writes, deletes and copy sources. Pure."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from sos.catalog.schema.results import Rejection
 
 
 def write_refusal(condition: WriteCondition, current: ObjectRecord | None) -> Rejection | None:
-    """Why a write or a delete under ``condition`` may not replace ``current``; None: it may.
+    """Return why ``condition`` forbids replacing or deleting ``current``, or None.
 
-    A delete marker counts as absent.
-    If-Match on an absent key is 404, not 412 (S3 API: PutObject).
+    A delete marker counts as absent. If-Match on an absent key gives 404, not 412 (S3 API:
+    PutObject).
     """
     if current is not None and current.is_marker:
         current = None
@@ -28,7 +28,7 @@ def write_refusal(condition: WriteCondition, current: ObjectRecord | None) -> Re
 
 
 def without_future(condition: CopySourceCondition, now_ms: int) -> CopySourceCondition:
-    """A copy's condition as it is proposed: "modified since" a time that has not come is ignored (RFC 9110, 13.1.3)."""
+    """Drop an If-Modified-Since that is in the future (RFC 9110, 13.1.3), before proposing."""
     since_s = condition.if_modified_since_s
     if since_s is None or since_s <= now_ms // 1000:
         return condition
@@ -36,7 +36,7 @@ def without_future(condition: CopySourceCondition, now_ms: int) -> CopySourceCon
 
 
 def source_allows(condition: CopySourceCondition, source: ObjectRecord) -> bool:
-    """Whether ``x-amz-copy-source-if-*`` hold: the steps of RFC 9110, 13.2.2, in whole seconds."""
+    """Evaluate ``x-amz-copy-source-if-*`` as in RFC 9110, 13.2.2, in whole seconds."""
     modified_s = source.modified_ms // 1000
     if condition.if_match is not None:
         if not _names(condition.if_match, source.etag):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from sos.base.limits import INVOCATION_KEPT_MS
 from sos.catalog.rules.access_keys import account_of
+from sos.catalog.rules.registry import decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
-from sos.catalog.schema.commands import Command, Idempotent, Position
+from sos.catalog.schema.commands import Idempotent, Position
 from sos.catalog.schema.results import Rejection
 
 # These rejections are not answers for the client. The gateway corrects the command and proposes it
@@ -26,12 +26,8 @@ _TRANSIENT: Final = frozenset(
 )
 
 
-def decide_idempotent(
-    view: CatalogView,
-    command: Idempotent,
-    position: Position,
-    decide: Callable[[CatalogView, Command, Position], Decision],
-) -> Decision:
+@rule_for(Idempotent)
+def decide_idempotent(view: CatalogView, command: Idempotent, position: Position) -> Decision:
     """Return the saved result of an earlier attempt, or decide the write and save its result.
 
     Rejections are saved too. Otherwise a delayed first attempt could succeed after the client has

@@ -1,7 +1,8 @@
-"""What lifecycle rules let go (s3.md 1.3; UG: lifecycle-expire-general-considerations). Pure.
+"""The rule for lifecycle expiration (S3 User Guide, Expiring objects). Pure.
 
-A walk over the catalog only proposes. Whether something is due is decided here, by the rules, tags and versions at this
-place in the log and by the walk's reading of the clock: what was written, tagged or configured meanwhile counts.
+The lifecycle scan only proposes candidates. This module decides whether each is due, from the
+scan's clock reading and from the rules, tags and versions at this log position. Changes made since
+the scan are therefore respected.
 """
 
 from __future__ import annotations
@@ -9,25 +10,34 @@ from __future__ import annotations
 from typing import Final
 
 from sos.catalog.rules.bucket import recounted
+from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle
-from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, ReleaseParts, Write
+from sos.catalog.rules.view import (
+    CatalogView,
+    Decision,
+    FinishUpload,
+    ReleaseParts,
+    Write,
+)
 from sos.catalog.schema.commands import DueVersion, Expire, Position
 from sos.catalog.schema.lifecycle import LifecycleRule, is_due
 from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import Done, Rejection
 
-EXPIRED_MAX: Final = 250  # with one command: a few milliseconds
+EXPIRED_MAX: Final = 250  # The limit per command, which takes a few milliseconds to apply.
 
 
+@rule_for(Expire)
 def decide_expire(view: CatalogView, command: Expire, position: Position) -> Decision:
-    """Let go of what is due of ``command``, and of nothing else."""
+    """Expire those candidates in ``command`` that are still due."""
     bucket = view.bucket(command.bucket)
     if bucket is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
     rules = lifecycle(view, bucket)
     change = BucketChange(view, bucket, position)
-    # Noncurrent versions first: a current one that goes becomes one of them, or takes the null one with it.
+    # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces
+    # the null version.
     for due in sorted(command.versions, key=lambda due: due.version is None):
         if due.rule < len(rules):
             _expire_version(change, view, bucket, rules[due.rule], due, command.now_ms)
@@ -82,7 +92,7 @@ def _is_noncurrent_due(
     current_ms: int,
     now_ms: int,
 ) -> bool:
-    """A version is noncurrent since the next newer one was written (UG: non-current-days-calculations)."""
+    """Return whether a noncurrent version is due. Its age counts from its successor's creation."""
     assert due.version is not None
     record = view.version(bucket.bucket_id, due.key, due.version)
     if record is None or not rule.covers(due.key, record.size_bytes, record.tags):

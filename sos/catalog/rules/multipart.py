@@ -1,7 +1,8 @@
-"""Rules of multipart uploads: create, part, complete, abort (S3 API: CreateMultipartUpload and its kin). Pure.
+"""The rules for creating, filling, completing and aborting multipart uploads. Pure.
 
-Parts are named like objects' bodies, and belong to their upload. Completing moves no bytes: the object's record names
-the upload, and its manifest says which parts lie where. So the parts of an object are never shared.
+A part references a blob as an object does, and belongs to its upload. Completing an upload moves no
+bytes: the object's record names the upload, and a manifest gives the offset of each part. Objects
+therefore never share parts.
 """
 
 from __future__ import annotations
@@ -27,16 +28,16 @@ from sos.catalog.rules.access_keys import account_in, others_refusal
 from sos.catalog.rules.blob import References, decide_body, size_of
 from sos.catalog.rules.bucket import admitted, recounted
 from sos.catalog.rules.conditions import write_refusal
+from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored
 from sos.catalog.rules.view import (
     AddUpload,
     CatalogView,
     Decision,
+    DeleteRow,
     FinishUpload,
-    PutManifest,
-    PutPart,
+    PutRow,
     ReleaseParts,
-    RemovePart,
     Write,
 )
 from sos.catalog.schema.commands import (
@@ -46,6 +47,7 @@ from sos.catalog.schema.commands import (
     ListedPart,
     Position,
     UploadPart,
+    listed_fields,
 )
 from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import (
@@ -63,7 +65,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
 )
 from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
-from sos.catalog.schema.upload_codec import listed_fields
+from sos.catalog.schema.tables import MANIFESTS, PARTS
 
 _DEFAULT_ALGORITHM: Final = ChecksumAlgorithm.CRC64NVME
 _HASHES: Final[dict[ChecksumAlgorithm, Callable[[bytes], bytes]]] = {
@@ -85,8 +87,9 @@ _COMBINERS: Final = {
 
 
 # --- create, part, abort --------------------------------------------------------------------------
+@rule_for(CreateUpload)
 def decide_create_upload(view: CatalogView, command: CreateUpload, position: Position) -> Decision:
-    """The id sorts by creation, and nobody can guess it (s3.md 7)."""
+    """Create an upload. Its id sorts by creation and cannot be guessed."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -113,8 +116,9 @@ def decide_create_upload(view: CatalogView, command: CreateUpload, position: Pos
     return Decision(UploadCreated(upload=record.upload, expiry=expiry), writes)
 
 
+@rule_for(UploadPart)
 def decide_upload_part(view: CatalogView, command: UploadPart, position: Position) -> Decision:
-    """What is last in the log wins; the bytes of the part before are forgotten only now (s3.md 7)."""
+    """Store a part. The last write in the log wins, and releases the blob of the replaced part."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -143,7 +147,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         whole=command.whole,
     )
     references = References(view)
-    before = view.part(upload.upload, command.number)
+    before = view.get(PARTS, (upload.upload, command.number))
     if before is not None:
         references.release(before.blob)
     checksum = record.sent or record.whole
@@ -154,16 +158,21 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         checksum=checksum,
         commit_index=position.index,
     )
-    return Decision(result, [*naming, *references.writes(), PutPart(upload.upload, record)])
+    return Decision(
+        result,
+        [*naming, *references.writes(), PutRow(PARTS, (upload.upload, record.number), record)],
+    )
 
 
 def whole_algorithm(upload: UploadRecord) -> ChecksumAlgorithm | None:
-    """Of the checksum that every part needs for the object's FULL_OBJECT one; None: that one is COMPOSITE."""
+    """Return the algorithm that each part needs for a FULL_OBJECT checksum, or None if
+    COMPOSITE.
+    """
     return None if upload.composite else upload.algorithm or _DEFAULT_ALGORITHM
 
 
 def part_refusal(upload: UploadRecord, sent: ChecksumAlgorithm | None) -> Rejection | None:
-    """Why a part may not come with a checksum of that algorithm (None: without one; s3.md 8)."""
+    """Return why a part may not use this checksum algorithm (None for no checksum), or None."""
     if upload.algorithm is None:
         return None
     if sent is None:
@@ -171,8 +180,9 @@ def part_refusal(upload: UploadRecord, sent: ChecksumAlgorithm | None) -> Reject
     return None if sent is upload.algorithm else Rejection.PART_CHECKSUM_TYPE
 
 
+@rule_for(AbortUpload)
 def decide_abort_upload(view: CatalogView, command: AbortUpload, position: Position) -> Decision:
-    """After a Complete nothing is deleted; again within a day it succeeds again (s3.md 7)."""
+    """Abort an upload. A completed object is never deleted, and a repeat within a day succeeds."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -196,10 +206,11 @@ def decide_abort_upload(view: CatalogView, command: AbortUpload, position: Posit
 
 
 # --- complete -------------------------------------------------------------------------------------
+@rule_for(CompleteUpload)
 def decide_complete_upload(
     view: CatalogView, command: CompleteUpload, position: Position
 ) -> Decision:
-    """Make the object, or change nothing at all. Again with the same list within a day: the same answer (s3.md 7)."""
+    """Create the object or change nothing. The same list within a day gets the same result."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -209,7 +220,7 @@ def decide_complete_upload(
         if finished is None or finished.result is None or finished.parts_digest != _digest(command):
             return Decision(Rejection.NO_SUCH_UPLOAD)
         return Decision(finished.result)
-    first = view.parts(upload.upload, limit=len(command.parts))  # as a rule, all
+    first = view.parts(upload.upload, limit=len(command.parts))  # Usually these are all the parts.
     assembled = assemble(upload, _with_listed(view, first, command), command)
     if not isinstance(assembled, Assembled):
         return Decision(assembled)
@@ -259,8 +270,8 @@ def decide_complete_upload(
         if number not in listed:
             change.references.release(part.blob)
     writes: list[Write] = [
-        PutManifest(upload.upload, assembled.manifest),
-        *(RemovePart(upload.upload, number) for number in parts if number not in listed),
+        PutRow(MANIFESTS, upload.upload, assembled.manifest, is_new=True),
+        *(DeleteRow(PARTS, (upload.upload, number)) for number in parts if number not in listed),
         FinishUpload(upload, finished),
     ]
     return Decision(result, change.writes(writes, uploads=-1))
@@ -269,15 +280,20 @@ def decide_complete_upload(
 def _with_listed(
     view: CatalogView, parts: dict[int, PartRecord], command: CompleteUpload
 ) -> dict[int, PartRecord]:
-    """``parts`` and the others that are listed. Not all: a short list that is refused can be sent again and again."""
+    """Return ``parts`` and the other listed parts.
+
+    Unlisted parts are not loaded, because a client can resend a short, rejected list indefinitely.
+    """
     numbers = (one.number for one in command.parts if one.number <= PARTS_MAX)
-    others = (view.part(command.upload, number) for number in numbers if number not in parts)
+    others = (
+        view.get(PARTS, (command.upload, number)) for number in numbers if number not in parts
+    )
     return parts | {one.number: one for one in others if one is not None}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Assembled:
-    """What an object of the listed parts is. ``md5``: of the parts' MD5s."""
+    """The object that the listed parts form. ``md5`` is the MD5 of the parts' MD5s."""
 
     manifest: Manifest
     size_bytes: int
@@ -288,7 +304,7 @@ class Assembled:
 def assemble(
     upload: UploadRecord, parts: dict[int, PartRecord], command: CompleteUpload
 ) -> Assembled | PartRefused | Rejection:
-    """The object that ``command`` asks for, or why there is none; checks in the order of s3.md 7."""
+    """Return the object that ``command`` describes, or the first rejection in S3's order."""
     listed = command.parts
     fault = _list_fault(upload, parts, listed)
     if fault is not None:
@@ -341,9 +357,9 @@ def _list_fault(
 
 
 def _agrees(upload: UploadRecord, record: PartRecord, listed: ListedPart) -> bool:
-    """Whether the checksum in the list, if there is one, is that of the part.
+    """Return whether the listed checksum, if there is one, matches the part.
 
-    An upload without an algorithm takes none in its list (seen).
+    As on S3, an upload without an algorithm accepts no checksum in its list.
     """
     if listed.checksum is None:
         return True
@@ -378,7 +394,7 @@ _UploadCommand = UploadPart | CompleteUpload | AbortUpload
 def _in_progress(
     view: CatalogView, bucket: BucketRecord, command: _UploadCommand
 ) -> UploadRecord | None:
-    """The upload, if it is one into this key (s3.md 7)."""
+    """Return the upload if it is in progress for this bucket and key."""
     upload = view.upload(command.upload)
     if upload is None or (upload.bucket_id, upload.key) != (bucket.bucket_id, command.key):
         return None

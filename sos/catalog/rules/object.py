@@ -1,6 +1,6 @@
-"""Rules of objects: put, copy, delete. Pure.
+"""The rules for putting, copying and deleting objects. Pure.
 
-The order of refusals is that of s3.md 1.0: access key, bucket, conditions, then what concerns the blob.
+Checks run in S3's order: the access key, the bucket, the preconditions and then the blob.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from sos.catalog.rules.access_keys import account_of, others_refusal, owner_of_o
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import admitted, is_admitted
 from sos.catalog.rules.conditions import source_allows, write_refusal
+from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
 from sos.catalog.rules.view import (
     CatalogView,
@@ -46,8 +47,9 @@ from sos.catalog.schema.object_lock import is_locked, may_retain
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 
 
+@rule_for(PutObject)
 def decide_put_object(view: CatalogView, command: PutObject, position: Position) -> Decision:
-    """Point a key at a body that the command brings, or whose blob is durable on a write quorum."""
+    """Store an inline body, or a blob that is durable on a write quorum, under a key."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -83,8 +85,9 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     return Decision(stored(view, bucket, command.key, placed), change.writes(naming))
 
 
+@rule_for(CopyObject)
 def decide_copy_object(view: CatalogView, command: CopyObject, position: Position) -> Decision:
-    """Point a key at the blob of the source's current version (s3.md 1.1.6)."""
+    """Make a key share the blob of the source version."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -128,7 +131,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
 
 
 class _BytesOfCopy(NamedTuple):
-    """``naming``: the writes that a body of its own needs; without one it shares the source's."""
+    """The bytes of a copy. ``naming`` registers a new body. Otherwise the source's is shared."""
 
     blob: BlobId | None
     inline: bool
@@ -158,7 +161,7 @@ def _bytes_of_copy(
 def _copy_source(
     view: CatalogView, command: CopyObject
 ) -> tuple[BucketRecord, ObjectRecord] | Rejection:
-    """The version to copy, or why it may not be copied. Conditions come before the destination's."""
+    """Return the version to copy, or a rejection. Source conditions are checked first."""
     bucket = view.bucket(command.source_bucket)
     if bucket is None:
         return Rejection.NO_SUCH_SOURCE_BUCKET
@@ -192,15 +195,17 @@ def _copy_source(
     return bucket, source
 
 
+@rule_for(PutObjectTags)
 def decide_put_object_tags(
     view: CatalogView, command: PutObjectTags, position: Position
 ) -> Decision:
-    """Other tags for a version that stays as it is (S3 API: PutObjectTagging)."""
+    """Replace the tags of a version in place (S3 API: PutObjectTagging)."""
     return _revise(view, command, position, lambda record: replace(record, tags=command.tags))
 
 
+@rule_for(PutObjectAcl)
 def decide_put_object_acl(view: CatalogView, command: PutObjectAcl, position: Position) -> Decision:
-    """Another ACL for a version (S3 API: PutObjectAcl). The old one may be what allowed it: then it must still hold."""
+    """Replace the ACL of a version. The ACL that authorized the request must still be in place."""
 
     def revised(record: ObjectRecord) -> ObjectRecord | Rejection:
         if (record.acl, record.owner) != (command.seen_acl, command.seen_owner):
@@ -210,10 +215,11 @@ def decide_put_object_acl(view: CatalogView, command: PutObjectAcl, position: Po
     return _revise(view, command, position, revised)
 
 
+@rule_for(PutObjectLock)
 def decide_put_object_lock(
     view: CatalogView, command: PutObjectLock, position: Position
 ) -> Decision:
-    """Retention or legal hold of a version (S3 API: PutObjectRetention, PutObjectLegalHold)."""
+    """Set the retention or legal hold of a version."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -240,7 +246,7 @@ def _revise(
     position: Position,
     revised: Callable[[ObjectRecord], ObjectRecord | Rejection],
 ) -> Decision:
-    """Change what is said about a version; its bytes, and its place among the others, stay."""
+    """Change the metadata of a version. Its bytes and its order stay the same."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -266,8 +272,9 @@ def _revise(
     return Decision(stored(view, bucket, command.key, changed), change.writes())
 
 
+@rule_for(DeleteObject)
 def decide_delete_object(view: CatalogView, command: DeleteObject, position: Position) -> Decision:
-    """Remove a key, or one of its versions; an absent one succeeds, unless a condition names an ETag (s3.md 4.3)."""
+    """Delete a key or a version. An absent key succeeds, unless a condition names an ETag."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -296,7 +303,7 @@ def _locked(
     key: str,
     version: VersionNumber | None,
 ) -> Rejection | None:
-    """Why a version may not be deleted for good; a delete marker may always be added (UG: object-lock)."""
+    """Return why a version cannot be permanently deleted. A delete marker can always be added."""
     if version is None or not has_lock(bucket):
         return None
     record = view.version(bucket.bucket_id, key, version)
@@ -327,10 +334,11 @@ def _delete(
     return change.delete(key, modified_ms)
 
 
+@rule_for(DeleteObjects)
 def decide_delete_objects(
     view: CatalogView, command: DeleteObjects, position: Position
 ) -> Decision:
-    """Remove many keys at one log index, each judged alone (s3.md 1.1.7)."""
+    """Delete many keys at one log position. Each key succeeds or fails independently."""
     bucket = admitted(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)

@@ -1,8 +1,9 @@
-"""What a command does to the versions of keys in one bucket. Pure.
+"""Tracks a command's changes to the object versions in one bucket. Pure.
 
-Every rule that writes or removes a version goes through here, so that counts, references and the order of versions are
-kept in one place. The row of a key is its current version (S3 API: "current version"), which may be a delete marker;
-noncurrent ones have rows of their own, and the current row says how many there are and which of them is the null one.
+Every rule that writes or removes a version uses this module, so counters, references and version
+order are maintained in one place. A key's row is its current version, which can be a delete marker.
+Noncurrent versions have their own rows. The current row records their number and which of them is
+the null version.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ _HAS_LIFECYCLE: Final = 1 << BucketSetting.LIFECYCLE.value
 
 
 def lifecycle(view: CatalogView, bucket: BucketRecord) -> Rules:
-    """The lifecycle rules that are in force."""
+    """Return the bucket's lifecycle rules."""
     if not bucket.configured & _HAS_LIFECYCLE:
         return NO_RULES
     document = view.setting(bucket.bucket_id, BucketSetting.LIFECYCLE)
@@ -56,12 +57,12 @@ def lifecycle(view: CatalogView, bucket: BucketRecord) -> Rules:
 
 
 def has_lock(bucket: BucketRecord) -> bool:
-    """Whether versions in the bucket can be locked."""
+    """Return whether object lock is enabled for the bucket."""
     return bool(bucket.configured & _HAS_LOCK)
 
 
 def lock_refusal(bucket: BucketRecord, lock: ObjectLock | None, now_ms: int) -> Rejection | None:
-    """Why a new version may not have ``lock``."""
+    """Return why a new version cannot have ``lock``, or None."""
     if lock is None:
         return None
     if lock.mode is not None and lock.until_ms <= now_ms:
@@ -70,7 +71,7 @@ def lock_refusal(bucket: BucketRecord, lock: ObjectLock | None, now_ms: int) -> 
 
 
 def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectRecord) -> Stored:
-    """The result of a command that made ``record`` the current version of ``key``."""
+    """Return the result of a command that made ``record`` the current version of ``key``."""
     expiry = None
     if bucket.configured & _HAS_LIFECYCLE:
         expiry = first_expiry(lifecycle(view, bucket), key, record)
@@ -86,7 +87,7 @@ def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectReco
 
 
 class BucketChange:
-    """The changes of one command to one bucket, gathered: a command may touch many keys, and one key or blob many times."""
+    """Accumulates one command's changes to a bucket. A key or blob can change more than once."""
 
     __slots__ = (
         "_added",
@@ -110,25 +111,26 @@ class BucketChange:
         self._position = position
         self._rows: list[Write] = []
         self._seen: dict[str, ObjectRecord | None] = {}
-        # noncurrent versions that this command made or removed, by key and order
+        # The noncurrent versions that this command added or removed, by key and order.
         self._added: dict[tuple[str, int], ObjectRecord] = {}
-        self._gone: set[tuple[str, int]] = set()  # only looked up: its order differs between nodes
-        self._walks: dict[str, Iterator[ObjectRecord]] = {}  # see ``_newest_older``
+        # Never iterate over this set: its order differs between nodes.
+        self._gone: set[tuple[str, int]] = set()
+        self._walks: dict[str, Iterator[ObjectRecord]] = {}  # See ``_newest_older``.
         self._objects = 0
         self._versions = 0
         self._size_bytes = 0
 
     def current(self, key: str) -> ObjectRecord | None:
-        """The current version of ``key``, with what this command did to it so far."""
+        """Return the current version of ``key``, including this command's changes so far."""
         if key not in self._seen:
             self._seen[key] = self._view.object(self._bucket.bucket_id, key)
         return self._seen[key]
 
     # --- what commands do -------------------------------------------------------------------------
     def place(self, key: str, record: ObjectRecord) -> ObjectRecord:
-        """Make ``record`` the current version of ``key``; the record as it is stored.
+        """Make ``record`` the current version of ``key``, and return it as stored.
 
-        Its bytes are the caller's to name or to take; those of what it replaces are released here.
+        The caller registers or references the new bytes. This method releases the replaced ones.
         """
         current = self.current(key)
         versioning = self._bucket.versioning
@@ -147,7 +149,7 @@ class BucketChange:
                     older += 1
                     if current.is_null:
                         null_order = current.order
-            if is_null and null_order:  # there is one null version at most
+            if is_null and null_order:  # A key has at most one null version.
                 self._remove_older(key, null_order)
                 older, null_order = older - 1, 0
             record = replace(
@@ -164,7 +166,7 @@ class BucketChange:
         return record
 
     def _retained(self, record: ObjectRecord) -> ObjectRecord:
-        """With the bucket's default retention, if it brings none."""
+        """Apply the bucket's default retention if the new version has none."""
         document = self._view.setting(self._bucket.bucket_id, BucketSetting.OBJECT_LOCK)
         default = None if document is None else unpack_retention(document)
         if default is None or (record.lock is not None and record.lock.mode is not None):
@@ -172,15 +174,17 @@ class BucketChange:
         return replace(record, lock=default.lock(record.lock, record.modified_ms))
 
     def delete(self, key: str, modified_ms: int) -> Deleted | None:
-        """A delete without a version id: the key goes, or a delete marker becomes its current version.
+        """Delete without a version id: remove the key, or add a delete marker.
 
-        None in a bucket that was never versioned, where an absent key changes nothing.
+        Returns None if the bucket was never versioned. Deleting an absent key changes nothing
+        there.
         """
         current = self.current(key)
         if self._bucket.versioning is not Versioning.NEVER:
             already = current is not None and current.number == self._position.number
             if already and current is not None and current.is_marker:
-                return Deleted(version=current.version, is_marker=True)  # twice in one command
+                # The command names the key twice.
+                return Deleted(version=current.version, is_marker=True)
             marker = self.place(key, self._marker(modified_ms))
             return Deleted(version=marker.version, is_marker=True)
         if current is not None:
@@ -189,7 +193,9 @@ class BucketChange:
         return None
 
     def delete_version(self, key: str, version: VersionNumber) -> Deleted:
-        """Remove one version for good, if it is there; the next older one becomes current if it was that."""
+        """Permanently remove a version, if it exists. If it was current, the next newest replaces
+        it.
+        """
         current = self.current(key)
         if current is None:
             return Deleted(version=version, is_marker=False)
@@ -209,7 +215,7 @@ class BucketChange:
         return Deleted(version=version, is_marker=record.is_marker)
 
     def revise(self, key: str, record: ObjectRecord) -> None:
-        """Write a version anew, with other tags or another ACL; it keeps its place and its bytes."""
+        """Rewrite the metadata of a version. Its order and its bytes stay the same."""
         current = self.current(key)
         assert current is not None, "a version of a key that is not there"
         if current.version == record.version:
@@ -219,9 +225,10 @@ class BucketChange:
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
 
     def writes(self, naming: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
-        """All writes: ``naming`` of new blobs, references, rows, the bucket's counters. Nothing, if nothing changed.
+        """Return all writes: ``naming`` for new blobs, references, rows and the bucket's counters.
 
-        ``uploads``: by how many the uploads in progress change.
+        ``uploads`` is the change in the number of uploads in progress. There are no writes if
+        nothing changed.
         """
         if not self._rows:
             return []
@@ -256,7 +263,7 @@ class BucketChange:
         self._gone.discard((key, record.order))
 
     def _promote(self, key: str, removed: ObjectRecord) -> None:
-        """The newest of the noncurrent versions takes the place of the current one that was removed."""
+        """Make the newest noncurrent version current, after the current one was removed."""
         record = self._newest_older(key)
         if record is None:
             self._remove_row(key)
@@ -287,10 +294,11 @@ class BucketChange:
         return added or self._view.older_version(self._bucket.bucket_id, key, order)
 
     def _newest_older(self, key: str) -> ObjectRecord | None:
-        """For the caller to take. What this command demoted is newer than all that was there before.
+        """Return the newest noncurrent version, which the caller must then remove.
 
-        The walk over the stored ones goes on where it stood, for all before is gone: who empties a bucket names a
-        thousand versions of a key, the newest first.
+        A version that this command demoted is newer than all stored ones. The iterator over the
+        stored versions is kept between calls, because a client that empties a bucket deletes up to
+        1,000 versions of a key, newest first.
         """
         added = [record for (of, _), record in self._added.items() if of == key]
         if added:
@@ -315,7 +323,7 @@ class BucketChange:
 
     # --- counts and bytes -------------------------------------------------------------------------
     def _drop(self, current: ObjectRecord) -> None:
-        """The current version goes for good."""
+        """Permanently remove the current version."""
         self._count(current, -1, is_current=True)
         self._release(current)
 

@@ -1,25 +1,23 @@
-"""What the rules see and what they may write. Pure.
+"""Defines what a rule can read (``CatalogView``) and what it can write (``Write``). Pure.
 
-``CatalogView`` is point lookups only, so that one set of rules runs against the database inside a batch, against
-a read view before proposing, and against dictionaries in tests.
+``CatalogView`` is a protocol, so the same rules run against a write transaction during apply and
+against a read view before a command is proposed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Protocol
+from typing import Any, Generic, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
-    AccountRecord,
     BlobId,
     BlobRecord,
     BucketRecord,
     BucketSetting,
     FinishedUpload,
-    Manifest,
     Member,
     NodeId,
     ObjectRecord,
@@ -29,91 +27,114 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.results import Result, SavedResult
+from sos.catalog.schema.tables import Key, Record, Table
 
 
 class CatalogView(Protocol):
     """The catalog at one log position."""
+
+    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+        """Return a row of a declared table."""
+        ...
 
     def bucket(self, name: str) -> BucketRecord | None: ...
 
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None: ...
 
     def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
-        """A configuration document of a bucket."""
+        """Return a configuration document of a bucket."""
         ...
 
     def version(self, bucket_id: int, key: str, version: VersionNumber) -> ObjectRecord | None:
-        """A version by its number, current or not."""
+        """Return a current or noncurrent version by its number."""
         ...
 
     def older_version(self, bucket_id: int, key: str, order: int) -> ObjectRecord | None:
-        """The noncurrent version of this order."""
+        """Return the noncurrent version with this order."""
         ...
 
     def older_versions(self, bucket_id: int, key: str) -> Iterator[ObjectRecord]:
-        """All noncurrent versions, the newest first."""
+        """Yield all noncurrent versions, newest first."""
         ...
 
     def newer_versions(
         self, bucket_id: int, key: str, order: int, limit: int
     ) -> tuple[int, ObjectRecord | None]:
-        """How many noncurrent versions are newer than this one, counted up to ``limit``, and the nearest of them."""
+        """Count the newer noncurrent versions up to ``limit``, and return the oldest of them
+        too.
+        """
         ...
 
     def upload(self, upload: UploadId) -> UploadRecord | None:
-        """A multipart upload in progress."""
+        """Return a multipart upload that is in progress."""
         ...
 
     def finished_upload(self, upload: UploadId) -> FinishedUpload | None:
-        """What became of an upload, for a day."""
+        """Return the outcome of a finished upload, which is kept for a day."""
         ...
 
-    def part(self, upload: UploadId, number: int) -> PartRecord | None: ...
-
     def parts(self, upload: UploadId, after: int = ..., limit: int = ...) -> dict[int, PartRecord]:
-        """Parts by number, ascending, from the first above ``after``; without both all, at most ``PARTS_MAX``."""
+        """Return up to ``limit`` parts with numbers above ``after``, in order. By default, all."""
         ...
 
     def blob(self, blob: BlobId) -> BlobRecord | None:
-        """A counted blob of either kind."""
+        """Return a referenced blob, whether it is inline or stored in files."""
         ...
 
     def blob_file(self, blob: BlobId) -> BlobRecord | None:
-        """A counted blob in files."""
+        """Return a referenced blob that is stored in files."""
         ...
 
     def is_taken(self, blob: BlobId) -> bool:
-        """Whether there is one; for ids that are expected to be new."""
+        """Return whether a blob has this id. This is fast for ids that are expected to be new."""
         ...
 
     def was_forgotten(self, blob: BlobId) -> bool:
-        """Whether a blob that lay in files was forgotten; known as long as the sweep floor lies below its id."""
+        """Return whether a blob was forgotten. This is known until the GC watermark passes its
+        id.
+        """
         ...
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None: ...
 
     def root_key(self) -> AccessKeyRecord:
-        """The current root key, whether or not it has been revoked."""
+        """Return the current root key, whether or not it has been revoked."""
         ...
 
-    def account(self, number: str) -> AccountRecord | None: ...
-
     def invocation(self, fingerprint: bytes) -> SavedResult | None:
-        """The saved result of a client's call. It may have expired."""
+        """Return the saved result of a client's call. It may have expired."""
         ...
 
     def members(self) -> tuple[Member, ...]:
-        """The voters of the list in force at this position."""
+        """Return the voters at this log position."""
         ...
 
     def report_sequence(self, node: NodeId) -> int:
-        """Of the node's last accepted report; 0 before the first."""
+        """Return the sequence number of the node's last accepted report, or 0."""
         ...
 
     def sweep_floor(self) -> int: ...
 
 
 # --- writes ---------------------------------------------------------------------------------------
+@value(kw_only=False)
+class PutRow(Generic[Key, Record]):
+    """Insert or replace a row of a declared table. ``is_new`` asserts that the row is absent."""
+
+    table: Table[Key, Record]
+    key: Key
+    record: Record
+    is_new: bool = False
+
+
+@value(kw_only=False)
+class DeleteRow(Generic[Key]):
+    """Delete a row of a declared table, if the row exists."""
+
+    table: Table[Key, Any]
+    key: Key
+
+
 @value(kw_only=False)
 class PutBucket:
     record: BucketRecord
@@ -140,7 +161,7 @@ class RemoveObjectRow:
 
 @value(kw_only=False)
 class PutSetting:
-    """A configuration document of a bucket; None removes it."""
+    """Store a configuration document of a bucket, or remove it if ``document`` is None."""
 
     bucket_id: int
     setting: BucketSetting
@@ -149,7 +170,7 @@ class PutSetting:
 
 @value(kw_only=False)
 class AddVersionRow:
-    """A version that is not the current one any more."""
+    """Store a noncurrent version."""
 
     bucket_id: int
     key: str
@@ -170,7 +191,7 @@ class AddUpload:
 
 @value(kw_only=False)
 class FinishUpload:
-    """The upload is no longer in progress; its parts stay. What became of others a day before may be forgotten."""
+    """End an upload but keep its parts. This also deletes a few outcomes older than a day."""
 
     record: UploadRecord
     finished: FinishedUpload
@@ -178,46 +199,28 @@ class FinishUpload:
 
 @value(kw_only=False)
 class DropUploads:
-    """All uploads into a bucket that goes, with their parts."""
+    """Remove all uploads of a deleted bucket, with their parts."""
 
     bucket_id: int
 
 
 @value(kw_only=False)
 class AbandonUploads:
-    """As ``DropUploads``, but some with each entry: no request finds them without their bucket."""
+    """Like ``DropUploads``, but spread over later entries. No request can reach these uploads."""
 
     bucket_id: int
 
 
 @value(kw_only=False)
-class PutPart:
-    upload: UploadId
-    record: PartRecord
-
-
-@value(kw_only=False)
-class RemovePart:
-    upload: UploadId
-    number: int
-
-
-@value(kw_only=False)
-class PutManifest:
-    upload: UploadId
-    manifest: Manifest
-
-
-@value(kw_only=False)
 class ReleaseParts:
-    """Nothing names these parts any more: their bytes are forgotten, many of them with the entries that follow."""
+    """Release the unreferenced parts of an upload. Later entries continue if there are many."""
 
     upload: UploadId
 
 
 @value(kw_only=False)
 class AddInline:
-    """A new body with one reference."""
+    """Store a new inline body with one reference."""
 
     blob: BlobId
     data: bytes
@@ -241,14 +244,14 @@ class AddBlob:
 
 @value(kw_only=False)
 class ReplaceBlob:
-    """New count or holders of a blob in files."""
+    """Update the reference count or the holders of a blob."""
 
     record: BlobRecord
 
 
 @value(kw_only=False)
 class AddHolder:
-    """``node`` holds ``blobs`` and owes them no more; no change for one that is not in files, or that it held before."""
+    """Record that ``node`` holds ``blobs``. Unknown, inline and already held blobs are skipped."""
 
     node: NodeId
     blobs: tuple[BlobId, ...]
@@ -256,14 +259,14 @@ class AddHolder:
 
 @value(kw_only=False)
 class ForgetBlob:
-    """The last reference went: the row goes, nodes may unlink the file, the id is never named again."""
+    """Delete a blob's row. Nodes may delete its file, and its id cannot be referenced again."""
 
     record: BlobRecord
 
 
 @value(kw_only=False)
 class AddOwed:
-    """``node`` has no copy; no change if that was known."""
+    """Record that ``node`` lacks a replica, unless that is already recorded."""
 
     node: NodeId
     blob: BlobId
@@ -272,7 +275,7 @@ class AddOwed:
 
 @value(kw_only=False)
 class RemoveOwed:
-    """``node`` owes nothing of ``blob``; no change if it did not."""
+    """Remove ``blob`` from the missing replicas of ``node``, if it is listed."""
 
     node: NodeId
     blob: BlobId
@@ -299,13 +302,6 @@ class SetRootKey:
     access_key: AccessKeyId
 
 
-@value(kw_only=False)
-class PutAccount:
-    """A new account."""
-
-    record: AccountRecord
-
-
 @value()
 class SaveInvocation:
     """Save the result of a client's call, and delete a few results that expired by ``now_ms``."""
@@ -317,7 +313,9 @@ class SaveInvocation:
 
 
 Write = (
-    PutBucket
+    PutRow[Any, Any]
+    | DeleteRow[Any]
+    | PutBucket
     | PutSetting
     | AddVersionRow
     | RemoveVersionRow
@@ -325,9 +323,6 @@ Write = (
     | FinishUpload
     | DropUploads
     | AbandonUploads
-    | PutPart
-    | RemovePart
-    | PutManifest
     | ReleaseParts
     | RemoveBucket
     | PutObjectRow
@@ -345,14 +340,13 @@ Write = (
     | SetSweepFloor
     | PutAccessKey
     | SetRootKey
-    | PutAccount
     | SaveInvocation
 )
 
 
 @value(kw_only=False)
 class Decision:
-    """The result of a command and what it writes, in this order. A refusal writes nothing."""
+    """The result of a command, and its writes in order. A rejection changes no user data."""
 
     result: Result
     writes: tuple[Write, ...] | list[Write] = ()

@@ -1,31 +1,33 @@
-"""Versioned bytes of commands, results, log entries, member lists and the formation record. Pure.
+"""Encodes and decodes commands, results, log entries, member lists and the formation record. Pure.
 
-Everything is msgpack ``[tag, version, fields...]``. Tags and field positions are never reused; a reader accepts
-every version ever released; a writer emits one; equal values give equal bytes. Decoders raise ``PackingError``
-for anything they do not know, and nothing else: log entries and frames may come from a damaged disk or a
-hostile socket.
+Values are msgpack arrays ``[tag, version, fields...]``. Tags and field positions are never reused,
+a decoder accepts every released version, and equal values have equal bytes. Decoders raise only
+``PackingError``, because their input can come from a damaged disk or an untrusted socket.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from sos.base.packing import PackingError, pack, unpack
-from sos.catalog.schema.command_codec import (
-    command_level,
-    command_weight,
-    decode_command,
-    decode_versioned,
-    encode_command,
-    is_long_report,
+from sos.base.features import FIRST, UNKNOWN
+from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.catalog.schema.commands import (
+    BYPASS_TAG,
+    COMMAND_REGISTRY,
+    DELETE_OBJECTS_TAG,
+    IDEMPOTENT_TAG,
+    REPORT_HOLDERS_TAG,
+    Command,
+    Operation,
 )
-from sos.catalog.schema.commands import Operation
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
     ID_BYTES,
+    NUMBER_MAX,
     access_key_id,
     exact_bytes,
     flag,
@@ -36,6 +38,7 @@ from sos.catalog.schema.fields import (
     text,
     version_or_none,
 )
+from sos.catalog.schema.layout import decode_versioned
 from sos.catalog.schema.model import (
     Checksum,
     Expiry,
@@ -57,35 +60,70 @@ from sos.catalog.schema.results import (
     UploadCreated,
 )
 
-__all__ = [
-    "MEMBERS",
-    "OPERATIONS",
-    "OPERATIONS_MAX",
-    "command_level",
-    "command_weight",
-    "decode_command",
-    "decode_entry",
-    "decode_formation",
-    "decode_member_list",
-    "decode_members",
-    "decode_result",
-    "encode_command",
-    "encode_entry",
-    "encode_formation",
-    "encode_members",
-    "encode_result",
-]
-
-OPERATIONS: Final = 0x01  # first byte of a log entry's payload
+OPERATIONS: Final = 0x01  # The first byte of a log entry's payload gives its kind.
 MEMBERS: Final = 0x02
-OPERATIONS_MAX: Final = 1 << 16  # per entry: an ordinal has 16 bits
+OPERATIONS_MAX: Final = 1 << 16  # The limit per entry, because an ordinal has 16 bits.
 _OPERATIONS_PREFIX: Final = bytes([OPERATIONS])
 _MEMBERS_PREFIX: Final = bytes([MEMBERS])
 
 
+# --- commands -------------------------------------------------------------------------------------
+_LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_REGISTRY.levels.items()}
+# A report of this size has about 32 blob ids, and takes as long to apply as a commit takes.
+_LONG_REPORT_BYTES: Final = 600
+_DELETES_TAGS: Final = (bytes([DELETE_OBJECTS_TAG]), bytes([BYPASS_TAG]))
+_IDEMPOTENT_START: Final = bytes([IDEMPOTENT_TAG])
+_KEYS_WEIGHT: Final = 64  # Deleting 1,000 keys takes only 20 KB, but 20 ms.
+
+
+def encode_command(command: Command) -> bytes:
+    """Return the canonical bytes of ``command``."""
+    return COMMAND_REGISTRY.encode(command)
+
+
+def decode_command(data: bytes) -> Command:
+    """Return the command in ``data``. Raises: PackingError."""
+    return decode_versioned(COMMAND_REGISTRY.decoders, data, "command")
+
+
+def _is_long_report(data: bytes) -> bool:
+    """Return whether ``data`` is a ``ReportHolders`` with as many blobs as a resync batch."""
+    return len(data) > _LONG_REPORT_BYTES and data[1] == REPORT_HOLDERS_TAG
+
+
+def command_weight(data: bytes) -> int:
+    """Estimate the cost of applying ``data``, in bytes of ordinary commands. Accepts any bytes."""
+    if data[1:2] == _IDEMPOTENT_START:
+        with suppress(PackingError):
+            match unpack(data):
+                case [_, _, _, _, bytes(write)]:
+                    data = write
+    return len(data) * (_KEYS_WEIGHT if data[1:2] in _DELETES_TAGS else 1)
+
+
+def command_level(data: bytes) -> int:
+    """Return the feature level needed to apply ``data``.
+
+    Bytes that are not a command in any release have the first level. This runs for every proposed
+    and applied command, so known commands are recognized by their first three bytes.
+    """
+    level = _LEVEL_OF_START.get(data[1:3])
+    # 0x90 to 0x9F begin a msgpack array of at most 15 items.
+    if level is not None and data[0] & 0xF0 == 0x90:
+        return level
+    try:
+        fields = unpack(data)
+    except PackingError:
+        return FIRST
+    match fields:
+        case [int(tag), int(version), *_]:
+            return COMMAND_REGISTRY.levels.get((tag, version), UNKNOWN)
+    return FIRST
+
+
 # --- results --------------------------------------------------------------------------------------
 def encode_result(result: Result) -> bytes:
-    """The bytes of ``result`` as they are remembered under the request id and travel to the gateway."""
+    """Return the bytes of ``result``, as stored under the request id and sent to the gateway."""
     if type(result) is Stored:
         checksum = result.checksum
         plain = (
@@ -208,13 +246,13 @@ _RESULTS: Final[dict[tuple[int, int], Callable[[list[Any]], Result]]] = {
 
 
 def decode_result(data: bytes) -> Result:
-    """The result in ``data``. Raises: PackingError."""
+    """Return the result in ``data``. Raises: PackingError."""
     return decode_versioned(_RESULTS, data, "result")
 
 
 # --- log entries ----------------------------------------------------------------------------------
 def encode_entry(operations: Sequence[Operation]) -> bytes:
-    """The payload of a log entry with these operations, at most ``OPERATIONS_MAX``."""
+    """Return the payload of a log entry with at most ``OPERATIONS_MAX`` operations."""
     assert len(operations) <= OPERATIONS_MAX
     return _OPERATIONS_PREFIX + pack(
         [
@@ -225,35 +263,27 @@ def encode_entry(operations: Sequence[Operation]) -> bytes:
 
 
 def decode_entry(payload: bytes) -> list[Operation]:
-    """The operations of a log entry's payload. Raises: PackingError."""
+    """Return the operations in a log entry's payload. Raises: PackingError."""
+    return [
+        Operation(request_id=RequestId(request_id), first_index=first_index, command=command)
+        for request_id, first_index, command in decode_entry_rows(payload)
+    ]
+
+
+def decode_entry_rows(payload: bytes) -> list[tuple[bytes, int, bytes]]:
+    """Like ``decode_entry``, but return plain tuples, which apply builds faster."""
     if payload[:1] != _OPERATIONS_PREFIX:
         raise refuse("operations entry")
     rows = unpack(memoryview(payload)[1:])
     if type(rows) is not list or len(rows) > OPERATIONS_MAX:
         raise refuse("operations entry")
-    operations = []
-    for row in rows:
-        if type(row) is not list or len(row) != 3:
-            raise refuse("operation")
-        request_id, first_index, command = row
-        if type(request_id) is not bytes or len(request_id) != ID_BYTES:
-            raise refuse("request id")
-        if type(command) is not bytes:
-            raise refuse("command")
-        operations.append(
-            Operation(
-                request_id=RequestId(request_id),
-                first_index=number(first_index),
-                command=command,
-            )
-        )
-    return operations
+    return check_request_rows(rows, number_max=NUMBER_MAX)
 
 
 def has_long_report(payload: bytes) -> bool:
-    """Whether a log entry tells of many copies, as in a resync; of any bytes."""
+    """Return whether a log entry reports many replicas, as in a resync. Accepts any bytes."""
     try:
-        return any(is_long_report(operation.command) for operation in decode_entry(payload))
+        return any(_is_long_report(operation.command) for operation in decode_entry(payload))
     except PackingError:
         return False
 
@@ -279,21 +309,22 @@ def _members(value: object) -> tuple[Member, ...]:
 
 
 def encode_members(members: Sequence[Member], *, epoch: int = 0) -> bytes:
-    """The payload of a log entry that sets the whole member list; Raft reads the same bytes (raft/messages).
+    """Return the payload of a log entry that sets the whole member list.
 
-    Version 2 has the epoch; a cluster that was never recovered writes what the release before it reads.
+    ``sos.raft`` parses the same bytes. Version 2 adds the recovery epoch. A cluster that was never
+    recovered writes version 1, which older releases can read.
     """
     rows = [(*_member_fields(member), member.leaving) for member in members]
     return _MEMBERS_PREFIX + pack((1, 2, epoch, rows) if epoch else (1, 1, rows))
 
 
 def decode_members(payload: bytes) -> tuple[Member, ...]:
-    """The member list of a log entry's payload. Raises: PackingError."""
+    """Return the member list in a log entry's payload. Raises: PackingError."""
     return decode_member_list(payload)[1]
 
 
 def decode_member_list(payload: bytes) -> tuple[int, tuple[Member, ...]]:
-    """The epoch and the members of a log entry's payload. Raises: PackingError."""
+    """Return the epoch and the members in a log entry's payload. Raises: PackingError."""
     if payload[:1] != _MEMBERS_PREFIX:
         raise refuse("members entry")
     return decode_versioned(_MEMBER_LISTS, payload[1:], "member list")
@@ -322,7 +353,7 @@ def _listed_member(value: object) -> Member:
 
 
 def encode_formation(record: FormationRecord) -> bytes:
-    """The bytes of the formation record, as nodes exchange and store them."""
+    """Return the bytes of the formation record, as nodes exchange and store them."""
     return pack(
         (
             1,
@@ -354,5 +385,5 @@ def _formation(fields: list[Any]) -> FormationRecord:
 
 
 def decode_formation(data: bytes) -> FormationRecord:
-    """The formation record in ``data``. Raises: PackingError."""
+    """Return the formation record in ``data``. Raises: PackingError."""
     return decode_versioned({(1, 1): _formation}, data, "formation record")

@@ -1,11 +1,51 @@
-"""What may be asked of the catalog: one value per command. Everything that varies between nodes travels in it. Pure."""
+"""The catalog's commands, each declared once with its tag, versions and feature levels. Pure.
+
+A command carries everything that varies between nodes, such as times and random ids. The codec and
+the validation are derived from the declaration (see ``layout``). Tags and field positions are never
+reused. Tags 1-10 are the base commands, 11-19 versioning, 20-29 multipart uploads, 30-39 settings
+and wrappers, and 40-49 keys and access control.
+
+These fields mean the same in every command:
+
+- ``access_epoch`` is the bucket's access epoch when the request was authorized. Apply rejects the
+  command if the epoch has changed since.
+- ``spares_others`` restricts the write to objects that the requesting account owns.
+- ``bypasses`` overrides a GOVERNANCE retention.
+- ``version`` selects an object version. None selects the current one.
+"""
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from dataclasses import replace
+from typing import Annotated, Any, Final, NamedTuple
 
-from sos.base.features import FOURTH
+from sos.base.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
 from sos.base.values import value
+from sos.catalog.schema.fields import (
+    ALGORITHM_NUMBERS,
+    ALGORITHMS,
+    FIRST_ALGORITHMS,
+    BucketName,
+    Codec,
+    Md5,
+    ObjectKey,
+    PartChecksum,
+    PartNumber,
+    Tags,
+    account_id,
+    check_checksum_type,
+    checksum_digest,
+    etag_field,
+    fixed_bytes,
+    headers_fields,
+    headers_from,
+    items,
+    lock_fields,
+    lock_from,
+    refuse,
+    text,
+)
+from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
@@ -29,93 +69,199 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 
+COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
+command = COMMAND_REGISTRY.declare
 
+# The codec recognizes these commands without decoding them.
+DELETE_OBJECTS_TAG: Final = 6
+REPORT_HOLDERS_TAG: Final = 7
+BYPASS_TAG: Final = 34
+IDEMPOTENT_TAG: Final = 37
+
+
+# --- buckets --------------------------------------------------------------------------------------
+@command(
+    1,
+    Version(1, FIRST),
+    Version(2, THIRD),
+    layout="access_key bucket created_ms v2: settings ...",
+)
 @value()
 class CreateBucket:
-    """The bucket belongs to the account of the key. ``settings``: documents that it begins with."""
+    """Create a bucket, owned by the key's account, with these initial configuration documents."""
 
     access_key: AccessKeyId
-    bucket: str
+    bucket: BucketName
     created_ms: int
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()
 
 
+@command(
+    2,
+    Version(1, FIRST),
+    Version(2, THIRD),
+    Version(3, SIXTH, implies=("abandons_uploads", True)),
+    layout="access_key bucket v2: access_epoch ...",
+)
 @value()
 class DeleteBucket:
-    """``abandons_uploads``: those in progress end now, but their rows go with later entries (docs/decisions/0113)."""
+    """Delete an empty bucket and abort its uploads.
+
+    With ``abandons_uploads``, later log entries delete the uploads' rows a few at a time, so that
+    thousands of uploads do not stall apply.
+    """
 
     access_key: AccessKeyId
-    bucket: str
+    bucket: BucketName
     access_epoch: int = 0
     abandons_uploads: bool = False
 
 
-@value()
-class PutObject:
-    """Point ``key`` at a body. ``body is None``: an empty object.
+def _check_versioning(fields: dict[str, Any]) -> None:
+    if fields["versioning"] is Versioning.NEVER:
+        raise refuse("versioning state")
 
-    ``spares_others``, here and below: what lets the account write lets it replace or delete only objects of its own.
-    """
+
+@command(11, Version(1, SECOND), finish=_check_versioning)
+@value()
+class SetVersioning:
+    """Enable or suspend versioning. A bucket cannot return to the unversioned state."""
 
     access_key: AccessKeyId
-    bucket: str
-    key: str
+    bucket: BucketName
+    versioning: Versioning
+    access_epoch: int = 0
+
+
+# Version 2 has the same fields. It keeps a setting from nodes that would not enforce the setting.
+@command(
+    30,
+    Version(1, SECOND),
+    Version(2, THIRD, when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS)),
+)
+@value()
+class PutBucketSetting:
+    """Set a configuration document of a bucket, or remove it if ``document`` is None."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    setting: BucketSetting
+    document: bytes | None
+    access_epoch: int = 0
+
+
+# --- objects --------------------------------------------------------------------------------------
+def _has_newer_checksum(write: PutObject | CopyObject) -> bool:
+    return write.checksum is not None and write.checksum.algorithm not in FIRST_ALGORITHMS
+
+
+def _finish_put(fields: dict[str, Any]) -> None:
+    fields["checksum"] = Checksum(algorithm=fields.pop("algorithm"), digest=fields.pop("digest"))
+    if not fields["etag"]:
+        fields["etag"] = fields["md5"].hex()
+
+
+@command(
+    3,
+    Version(1, FIRST),
+    Version(2, SECOND, when=_has_newer_checksum),
+    Version(3, THIRD),
+    layout="""access_key bucket key body etag md5 modified_ms algorithm digest headers condition
+        v2: [tags acl access_epoch v3: spares_others ...] ...""",
+    computed={
+        "etag": Computed(text, lambda _, c: etag_field(c.etag, c.md5)),
+        "algorithm": Computed(
+            ALGORITHMS.__getitem__, lambda _, c: ALGORITHM_NUMBERS[c.checksum.algorithm]
+        ),
+        "digest": Computed(checksum_digest, lambda _, c: c.checksum.digest),
+    },
+    finish=_finish_put,
+    indirect="checksum lock",
+)
+@value()
+class PutObject:
+    """Store ``body`` under ``key``. A body of None is an empty object."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
     body: Body | None
     etag: str
-    md5: bytes
+    md5: Md5
     modified_ms: int
     checksum: Checksum
     headers: StoredHeaders
     condition: WriteCondition = ALWAYS
-    tags: tuple[tuple[str, str], ...] = ()
+    tags: Tags = ()
     acl: str = ""
-    access_epoch: int = 0  # of the bucket when the request was admitted; apply refuses another
+    access_epoch: int = 0
     lock: ObjectLock | None = None
     spares_others: bool = False
 
 
 @value()
 class NewBytes:
-    """The whole bytes of an object as they were written anew, and their MD5 (its hex form is the ETag)."""
+    """A rewritten body of a whole object, and its MD5, whose hex form is the ETag."""
 
     body: Body | None
-    md5: bytes
+    md5: Md5
 
 
 class SeenSource(NamedTuple):
-    """What the source of a copy said when the request was admitted by it; it can change while the version stays."""
+    """The tags and ACL that authorized a copy. They can change without a new source version."""
 
-    tags: tuple[tuple[str, str], ...]
+    tags: Tags
     acl: str
 
 
+def _in_standard_class(headers: StoredHeaders) -> StoredHeaders:
+    return replace(headers, storage_class=STANDARD_CLASS)
+
+
+_CopyHeaders = Annotated[
+    StoredHeaders, Codec(headers_from, lambda headers: headers_fields(_in_standard_class(headers)))
+]
+
+
+@command(
+    4,
+    Version(1, FIRST),
+    Version(2, SECOND, when=_has_newer_checksum),
+    Version(3, THIRD),
+    Version(4, THIRD),
+    layout="""access_key source_bucket source_key bucket key modified_ms headers checksum
+        expect_commit_index changes_something source_condition condition
+        v2: [source_version tags acl new access_epoch
+             v3: source_access_epoch v4: spares_others v4: seen_source] ...""",
+    indirect="lock storage_class",
+)
 @value()
 class CopyObject:
-    """Point ``key`` at the source's blob. Apply looks the source row up: blob ids never travel here.
+    """Make ``key`` share the source's blob. Apply looks up the source, so no blob id is included.
 
-    ``expect_commit_index``: the source version whose bytes the proposer read beforehand (to recompute a
-    checksum); apply refuses with SOURCE_CHANGED when it is not current. ``headers is None``: keep the source's.
-    ``checksum is None``: keep the source's. ``changes_something``: False when nothing in the request makes a
-    copy onto itself legal (s3.md 1.1.6: REPLACE, a storage class, a checksum algorithm, a source version, If-Match).
-    ``source_version is None``: the current one. ``tags is None``: keep the source's. ``new``: the bytes of a source
-    that was uploaded in parts, written anew as one object. ``seen_source``: apply refuses with SOURCE_CHANGED if it
-    says anything else now.
+    - ``headers``, ``checksum`` and ``tags`` keep the source's value if they are None.
+    - ``expect_commit_index`` identifies the source version that the proposer read, for example to
+      recompute a checksum. Apply returns SOURCE_CHANGED if that version is no longer current, or if
+      the source differs from ``seen_source``.
+    - ``changes_something`` allows a copy onto itself. S3 requires the REPLACE directive, a storage
+      class, a checksum algorithm, a source version or If-Match for that.
+    - ``new`` holds the bytes of a multipart source, rewritten as one body.
     """
 
     access_key: AccessKeyId
-    source_bucket: str
-    source_key: str
-    bucket: str
-    key: str
+    source_bucket: BucketName
+    source_key: ObjectKey
+    bucket: BucketName
+    key: ObjectKey
     modified_ms: int
-    headers: StoredHeaders | None
+    headers: _CopyHeaders | None
     checksum: Checksum | None
     expect_commit_index: int | None = None
     changes_something: bool = True
     source_condition: CopySourceCondition = SOURCE_ALWAYS
     condition: WriteCondition = ALWAYS
     source_version: VersionNumber | None = None
-    tags: tuple[tuple[str, str], ...] | None = None
+    tags: Tags | None = None
     acl: str = ""
     new: NewBytes | None = None
     access_epoch: int = 0
@@ -123,18 +269,27 @@ class CopyObject:
     lock: ObjectLock | None = None
     spares_others: bool = False
     seen_source: SeenSource | None = None
-    storage_class: str = STANDARD_CLASS  # of the copy; the class in ``headers`` is not used
+    storage_class: str = STANDARD_CLASS  # The class in ``headers`` is ignored.
 
 
+@command(
+    5,
+    Version(1, FIRST),
+    Version(2, SECOND),
+    Version(3, THIRD),
+    layout="""access_key bucket key condition
+        v2: [modified_ms version access_epoch v3: spares_others ...] ...""",
+    indirect="bypasses",
+)
 @value()
 class DeleteObject:
-    """``version is None``: the key, else that version for good. ``bypasses``: a retention of GOVERNANCE does not bind."""
+    """Delete a key, or permanently delete one ``version`` of it."""
 
     access_key: AccessKeyId
-    bucket: str
-    key: str
+    bucket: BucketName
+    key: ObjectKey
     condition: WriteCondition = ALWAYS
-    modified_ms: int = 0  # of the delete marker, if the bucket's versioning makes one
+    modified_ms: int = 0  # The time of the delete marker, if one is created.
     version: VersionNumber | None = None
     access_epoch: int = 0
     bypasses: bool = False
@@ -143,69 +298,332 @@ class DeleteObject:
 
 @value()
 class DeleteEntry:
-    """One key of a DeleteObjects. ``version_id``: "null", None, or anything else = never issued.
+    """One key of a DeleteObjects.
 
-    ``version``: of an id that was issued, also "null"; then ``version_id`` is None.
+    A version id that SOS issued, including "null", is given as ``version``. Otherwise
+    ``version_id`` is None, "null", or an id that was never issued.
     """
 
-    key: str
+    key: ObjectKey
     etag: str | None = None
     version_id: str | None = None
     version: VersionNumber | None = None
     spares_others: bool = False
 
 
+_DELETE_ENTRY: Final = Layout(DeleteEntry, "key etag version_id v2: version v3: spares_others ...")
+
+
+@command(
+    DELETE_OBJECTS_TAG,
+    Version(1, FIRST),
+    Version(2, SECOND, when=lambda c: any(entry.version is not None for entry in c.entries)),
+    Version(3, THIRD, when=lambda c: any(entry.spares_others for entry in c.entries)),
+    layout="access_key bucket entries v2: [modified_ms access_epoch] ...",
+    computed={
+        "entries": Computed(
+            lambda rows: tuple(
+                DeleteEntry(**_DELETE_ENTRY.decode(items(row))) for row in items(rows)
+            ),
+            lambda version, c: list(map(_DELETE_ENTRY.encoder(version), c.entries)),
+        )
+    },
+    indirect="bypasses",
+)
 @value()
 class DeleteObjects:
+    """Delete many keys or versions at one log position."""
+
     access_key: AccessKeyId
-    bucket: str
+    bucket: BucketName
     entries: tuple[DeleteEntry, ...]
-    modified_ms: int = 0  # of delete markers
+    modified_ms: int = 0  # The time of any delete markers.
     access_epoch: int = 0
     bypasses: bool = False
 
 
+@command(31, Version(1, SECOND))
+@value()
+class PutObjectTags:
+    """Replace the tags of a version without creating a new version."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    tags: Tags
+    version: VersionNumber | None = None
+    access_epoch: int = 0
+
+
+@command(41, Version(1, THIRD))
+@value()
+class PutObjectAcl:
+    """Replace the canned ACL of a version. The ``seen_*`` values authorized the request."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    acl: str
+    seen_acl: str
+    seen_owner: Annotated[AccountId, Codec(text)]  # It can also be "" or "root".
+    version: VersionNumber | None = None
+    access_epoch: int = 0
+
+
+@command(
+    35,
+    Version(1, THIRD),
+    layout="access_key bucket key now_ms lock bypasses version access_epoch",
+    computed={
+        "lock": Computed(
+            lock_from, lambda _, c: lock_fields(ObjectLock(c.mode, c.until_ms, c.legal_hold))
+        )
+    },
+    finish=lambda fields: fields.update(fields.pop("lock")._asdict()),
+    indirect="mode until_ms legal_hold",
+)
+@value()
+class PutObjectLock:
+    """Set the legal hold of a version or, if ``legal_hold`` is None, its retention."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    now_ms: int
+    mode: LockMode | None = None  # None removes the retention.
+    until_ms: int = 0
+    legal_hold: bool | None = None
+    bypasses: bool = False
+    version: VersionNumber | None = None
+    access_epoch: int = 0
+
+
+class DueVersion(NamedTuple):
+    """A version that a lifecycle rule expires."""
+
+    key: ObjectKey
+    rule: int  # The index among the bucket's rules.
+    version: VersionNumber | None = None
+
+
+class DueUpload(NamedTuple):
+    """A multipart upload that a lifecycle rule aborts."""
+
+    upload: UploadId
+    rule: int
+
+
+@command(32, Version(1, THIRD))
+@value()
+class Expire:
+    """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
+
+    bucket: BucketName
+    now_ms: int
+    versions: tuple[DueVersion, ...] = ()
+    uploads: tuple[DueUpload, ...] = ()
+
+
+# --- multipart uploads ----------------------------------------------------------------------------
+@command(
+    20,
+    Version(1, SECOND),
+    layout="""access_key bucket key random initiated_ms headers algorithm composite tags acl
+        access_epoch""",
+    finish=lambda fields: check_checksum_type(fields["algorithm"], composite=fields["composite"]),
+    indirect="lock",
+)
+@value()
+class CreateUpload:
+    """Begin a multipart upload. Its id consists of the log position and ``random``."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    random: Annotated[bytes, fixed_bytes(8)]
+    initiated_ms: int
+    headers: StoredHeaders
+    algorithm: ChecksumAlgorithm | None = None
+    composite: bool = False
+    tags: Tags = ()
+    acl: str = ""
+    access_epoch: int = 0
+    lock: ObjectLock | None = None
+
+
+@command(21, Version(1, SECOND))
+@value()
+class UploadPart:
+    """Store part ``number`` of an upload, replacing any earlier part with that number."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    number: PartNumber
+    body: Body | None
+    md5: Md5
+    modified_ms: int
+    sent: PartChecksum | None
+    whole: PartChecksum | None
+    access_epoch: int = 0
+
+
+@value()
+class ListedPart:
+    """One part in a CompleteMultipartUpload request. ``etag`` has no quotes."""
+
+    number: int
+    etag: str
+    checksum: Checksum | None = None
+
+
+_LISTED_PARTS: Final = codec_of(tuple[ListedPart, ...])
+
+
+def listed_fields(parts: tuple[ListedPart, ...]) -> object:
+    """Return the encoded form of a part list, from which its digest is computed."""
+    assert _LISTED_PARTS.encode is not None
+    return _LISTED_PARTS.encode(parts)
+
+
+@command(
+    22,
+    Version(1, SECOND),
+    Version(2, THIRD),
+    layout="""access_key bucket key upload parts modified_ms condition checksum composite size_bytes
+        access_epoch v2: spares_others ...""",
+)
+@value()
+class CompleteUpload:
+    """Create an object from the listed parts. A field is None if the client did not send it."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    parts: tuple[ListedPart, ...]
+    modified_ms: int
+    condition: WriteCondition = ALWAYS
+    checksum: Checksum | None = None  # The checksum of the whole object.
+    composite: bool | None = None
+    size_bytes: int | None = None
+    access_epoch: int = 0
+    spares_others: bool = False
+
+
+@command(23, Version(1, SECOND))
+@value()
+class AbortUpload:
+    """End a multipart upload and release its parts."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    aborted_ms: int
+    access_epoch: int = 0
+
+
+# --- blobs and the cluster ------------------------------------------------------------------------
+@command(
+    REPORT_HOLDERS_TAG,
+    Version(1, FIRST),
+    Version(2, SECOND, implies=("owes_lost", True)),
+    layout="node sequence gained lost",
+)
 @value()
 class ReportHolders:
-    """``node`` reports its own copies. Apply ignores a sequence not above the last one of this incarnation."""
+    """Report the replicas that ``node`` gained and lost.
+
+    Apply ignores a report unless ``sequence`` exceeds the last one from this incarnation.
+    """
 
     node: NodeId
     sequence: int
     gained: tuple[BlobId, ...]
     lost: tuple[BlobId, ...]
-    # Also what it was never counted for: a new member that could not get it.
+    # Record a lost blob as missing even if the node never held it. A new member reports in this
+    # way the blobs that it could not fetch.
     owes_lost: bool = False
 
 
+@command(8, Version(1, FIRST))
 @value()
 class RaiseSweepFloor:
-    """Uncommitted blobs whose id starts below ``floor_index`` may be swept, and never named any more."""
+    """Raise the GC watermark.
+
+    An uncommitted blob whose id starts below ``floor_index`` may be deleted, and no later command
+    can reference it.
+    """
 
     floor_index: int
 
 
+@command(
+    12,
+    Version(1, FOURTH, implies=("level", FOURTH)),
+    Version(2, FIFTH, implies=("level", FIFTH)),
+    Version(3, SEVENTH, implies=("level", SEVENTH)),
+    layout="",
+)
 @value()
 class RaiseLevel:
-    """Every member applies ``level`` (``sos.base.features``), and nobody goes back to a release before it: use what it brought."""
+    """Activate a feature level that all members support. This rules out a downgrade below it.
 
-    level: int = FOURTH  # or FIFTH or SEVENTH; the others came with commands of their own
+    Levels that have no version here are activated by the first command that needs them.
+    """
+
+    level: int = FOURTH
 
 
+# --- access keys and accounts ---------------------------------------------------------------------
+_OptionalAccount = Annotated[
+    AccountId,
+    Codec(lambda item: "" if item is None else account_id(item), lambda account: account or None),
+]
+
+
+def _check_surplus(fields: dict[str, Any]) -> None:
+    """Released nodes ignore surplus items only after an account id."""
+    if fields.pop("surplus", None) and not fields["account"]:
+        raise refuse("account")
+
+
+@command(
+    9,
+    Version(1, FIRST),
+    Version(2, SECOND),
+    Version(3, THIRD),
+    Version(4, SEVENTH, implies=("objects_only", True)),
+    layout="""access_key secret_key created_ms
+        v2: [name read_only buckets prefixes v3: account *surplus] ...""",
+    finish=_check_surplus,
+)
 @value()
 class CreateAccessKey:
-    """Limits and account as in ``AccessKeyRecord``."""
+    """Create an access key. ``AccessKeyRecord`` describes the restrictions."""
 
     access_key: AccessKeyId
     secret_key: str
     created_ms: int
     name: str = ""
     read_only: bool = False
-    buckets: tuple[str, ...] = ()
+    buckets: tuple[BucketName, ...] = ()
     prefixes: tuple[str, ...] = ()
-    account: AccountId = AccountId("")
+    account: _OptionalAccount = AccountId("")
     objects_only: bool = False
 
 
+@command(10, Version(1, FIRST))
+@value()
+class RevokeAccessKey:
+    """Disable an access key permanently."""
+
+    access_key: AccessKeyId
+
+
+@command(42, Version(1, SEVENTH))
 @value()
 class RotateRootKey:
     """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
@@ -216,189 +634,85 @@ class RotateRootKey:
     replaces: AccessKeyId
 
 
+@command(40, Version(1, THIRD))
 @value()
 class CreateAccount:
+    """Create an account, which can own buckets and access keys."""
+
     account: AccountId
     name: str
     created_ms: int
 
 
-@value()
-class RevokeAccessKey:
-    access_key: AccessKeyId
+# --- wrappers -------------------------------------------------------------------------------------
+# A wrapper adds a field to several released commands and leaves their own bytes unchanged.
+def _join_lock(inner: PutObject | CopyObject | CreateUpload, lock: object) -> Command:
+    if inner.lock is not None:
+        raise refuse("locked command")
+    return replace(inner, lock=lock_from(lock))
 
 
-class DueVersion(NamedTuple):
-    """A version that ``rule`` of the bucket's lifecycle was found to let go; ``version is None``: the current one."""
-
-    key: str
-    rule: int  # its place among the rules
-    version: VersionNumber | None = None
-
-
-class DueUpload(NamedTuple):
-    """A multipart upload that ``rule`` was found to abort."""
-
-    upload: UploadId
-    rule: int
+COMMAND_REGISTRY.declare_wrapper(
+    33,
+    Version(1, THIRD, when=lambda c: c.lock is not None),
+    (PutObject, CopyObject, CreateUpload),
+    split=lambda c: (replace(c, lock=None), lock_fields(c.lock)),
+    join=_join_lock,
+)
 
 
-@value()
-class Expire:
-    """What a walk found due at ``now_ms``. A hint: apply judges each by the rules and versions that it finds."""
-
-    bucket: str
-    now_ms: int
-    versions: tuple[DueVersion, ...] = ()
-    uploads: tuple[DueUpload, ...] = ()
+def _join_bypass(inner: DeleteObject | DeleteObjects) -> Command:
+    if inner.bypasses:
+        raise refuse("delete")
+    return replace(inner, bypasses=True)
 
 
-@value()
-class SetVersioning:
-    """Enable or suspend; there is no way back to never."""
-
-    access_key: AccessKeyId
-    bucket: str
-    versioning: Versioning
-    access_epoch: int = 0
-
-
-@value()
-class PutBucketSetting:
-    """Set a configuration document of a bucket; ``document is None``: remove it. What it says, the S3 layer knows."""
-
-    access_key: AccessKeyId
-    bucket: str
-    setting: BucketSetting
-    document: bytes | None
-    access_epoch: int = 0
+COMMAND_REGISTRY.declare_wrapper(
+    BYPASS_TAG,
+    Version(1, THIRD, when=lambda c: c.bypasses),
+    (DeleteObject, DeleteObjects),
+    split=lambda c: (replace(c, bypasses=False),),
+    join=_join_bypass,
+)
 
 
-@value()
-class PutObjectTags:
-    """Replace the tags of a version (None: of the current one); it stays the version it is."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    tags: tuple[tuple[str, str], ...]
-    version: VersionNumber | None = None
-    access_epoch: int = 0
+def _storage_class(write: PutObject | CopyObject | CreateUpload) -> str:
+    return write.storage_class if isinstance(write, CopyObject) else write.headers.storage_class
 
 
-@value()
-class PutObjectAcl:
-    """Another canned ACL for a version; ``seen_*``: what it was when the request was admitted by it."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    acl: str
-    seen_acl: str
-    seen_owner: AccountId
-    version: VersionNumber | None = None
-    access_epoch: int = 0
+def _with_storage_class(write: PutObject | CopyObject | CreateUpload, label: object) -> Command:
+    if isinstance(write, CopyObject):
+        return replace(write, storage_class=text(label))
+    return replace(write, headers=replace(write.headers, storage_class=text(label)))
 
 
-@value()
-class PutObjectLock:
-    """Set the retention of a version (None: of the current one), or, if ``legal_hold`` is not None, its legal hold."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    now_ms: int
-    mode: LockMode | None = None  # None: no retention any more
-    until_ms: int = 0
-    legal_hold: bool | None = None
-    bypasses: bool = False
-    version: VersionNumber | None = None
-    access_epoch: int = 0
-
-
-@value()
-class CreateUpload:
-    """Begin a multipart upload; its id is made of the position and ``random`` (8 bytes)."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    random: bytes
-    initiated_ms: int
-    headers: StoredHeaders
-    algorithm: ChecksumAlgorithm | None = None
-    composite: bool = False
-    tags: tuple[tuple[str, str], ...] = ()
-    acl: str = ""
-    access_epoch: int = 0
-    lock: ObjectLock | None = None
-
-
-@value()
-class UploadPart:
-    """Set part ``number`` of an upload; one that is there is replaced."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    upload: UploadId
-    number: int
-    body: Body | None
-    md5: bytes
-    modified_ms: int
-    sent: Checksum | None
-    whole: Checksum | None
-    access_epoch: int = 0
-
-
-@value()
-class ListedPart:
-    """One part in the document of a CompleteMultipartUpload. ``etag`` without quotes."""
-
-    number: int
-    etag: str
-    checksum: Checksum | None = None
-
-
-@value()
-class CompleteUpload:
-    """Make an object of the listed parts. What is None was not said by the client."""
-
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    upload: UploadId
-    parts: tuple[ListedPart, ...]
-    modified_ms: int
-    condition: WriteCondition = ALWAYS
-    checksum: Checksum | None = None  # of the whole object
-    composite: bool | None = None
-    size_bytes: int | None = None
-    access_epoch: int = 0
-    spares_others: bool = False
-
-
-@value()
-class AbortUpload:
-    access_key: AccessKeyId
-    bucket: str
-    key: str
-    upload: UploadId
-    aborted_ms: int
-    access_epoch: int = 0
-
+COMMAND_REGISTRY.declare_wrapper(
+    36,
+    Version(1, SEVENTH, when=lambda c: _storage_class(c) != STANDARD_CLASS),
+    (PutObject, CopyObject, CreateUpload),
+    split=lambda c: (_with_storage_class(c, STANDARD_CLASS), _storage_class(c)),
+    join=_with_storage_class,
+)
 
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload
 
 
+def _conditional_write(data: bytes) -> ConditionalWrite:
+    write = COMMAND_REGISTRY.decode(data)
+    if not isinstance(write, ConditionalWrite):
+        raise refuse("idempotent command")
+    return write
+
+
+@command(IDEMPOTENT_TAG, Version(1, SEVENTH))
 @value()
 class Idempotent:
     """A write that takes effect at most once among all commands with the same ``fingerprint``."""
 
-    fingerprint: bytes
+    fingerprint: Annotated[bytes, fixed_bytes(FINGERPRINT_BYTES)]
     now_ms: int
-    write: ConditionalWrite
+    write: Annotated[ConditionalWrite, Codec(_conditional_write, COMMAND_REGISTRY.encode)]
 
 
 Command = (
@@ -431,23 +745,24 @@ Command = (
 
 @value()
 class Operation:
-    """One command as it stands in a log entry, with what makes a resend harmless."""
+    """An encoded command in a log entry, with the fields that deduplicate a resend."""
 
     request_id: RequestId
-    first_index: int  # the core's applied index when first proposed; resends keep it
-    command: bytes  # encoded by ``catalog.codec.encode_command``
+    first_index: int  # The core's applied index at the first proposal. Resends keep it.
+    command: bytes
 
 
 @value()
 class Position:
-    """Where in the log a command stands: the entry's index and its place among the entry's operations."""
+    """The place of a command in the log: the entry's index and the ordinal within the entry."""
 
     index: int
-    ordinal: int  # below 2 ** 16
-    # Of the last `sos recover`, which may have lost entries: their indexes come again, their numbers must not (decision 106).
+    ordinal: int  # Below 2 ** 16.
+    # The epoch of the last `sos recover`. A recovery can lose entries and reuse their indexes, and
+    # the epoch keeps it from reusing their numbers.
     epoch: int = 0
 
     @property
     def number(self) -> int:
-        """One number per command, in log order; it fits 63 bits for 2 ** 46 entries."""
+        """A unique number that ascends in log order. It fits 63 bits for 2 ** 46 entries."""
         return (min(self.epoch, 1 << 46) + self.index) << 16 | self.ordinal

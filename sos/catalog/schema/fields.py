@@ -1,16 +1,17 @@
-"""Field checks and the values inside commands and records, as msgpack lists. Pure.
+"""Validators and codecs for the fields of commands and records. Pure.
 
-Checks raise ``PackingError``; wrong shapes raise ValueError, TypeError or KeyError, which the decoders of
-``commands`` and ``codec`` translate.
+A validator raises ``PackingError``. A value of the wrong shape raises ValueError, TypeError or
+KeyError, which ``layout.decode_versioned`` converts to ``PackingError``.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
-from sos.base.limits import KEY_BYTES_MAX
+from sos.base.limits import KEY_BYTES_MAX, PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -30,24 +31,25 @@ from sos.catalog.schema.model import (
     NodeId,
     ObjectLock,
     StoredHeaders,
+    UploadId,
     VersionNumber,
     WriteCondition,
 )
 
-ID_BYTES: Final = 16  # of blobs and requests
+ID_BYTES: Final = 16  # The length of blob, request and upload ids.
 
-# Bounds of what becomes part of an LMDB key (511 bytes) or a header; S3's own limits are the handlers'.
+# These bounds protect LMDB keys (511 bytes) and headers. The S3 handlers enforce S3's own limits.
 _TEXT_MAX: Final = 64 * 1024
 _BUCKET_CHARACTERS_MAX: Final = 100
 NUMBER_MAX: Final = (1 << 63) - 1
-# More than S3 will ever take in one object. Counters have 64 bits, and apply must not fail: three blobs that claim
-# 2 ** 63 bytes overflowed them on every node.
+# This exceeds any S3 object. It keeps the 64-bit counters from overflowing, which would make apply
+# fail on every node.
 _BLOB_BYTES_MAX: Final = 1 << 46
 
 _NODE: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 _ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}")
 
-# Stored in every object row: never reuse a number.
+# These numbers are stored in every object row. Never reuse one.
 ALGORITHM_NUMBERS: Final = {
     ChecksumAlgorithm.CRC32: 1,
     ChecksumAlgorithm.CRC32C: 2,
@@ -60,7 +62,8 @@ ALGORITHM_NUMBERS: Final = {
     ChecksumAlgorithm.XXHASH3: 9,
     ChecksumAlgorithm.XXHASH128: 10,
 }
-FIRST_ALGORITHMS: Final = frozenset([*ALGORITHM_NUMBERS][:5])  # that every release reads
+# Every release can read these algorithms.
+FIRST_ALGORITHMS: Final = frozenset([*ALGORITHM_NUMBERS][:5])
 DIGEST_BYTES_MAX: Final = 64
 ALGORITHMS: Final = {number: algorithm for algorithm, number in ALGORITHM_NUMBERS.items()}
 NO_HEADERS: Final = StoredHeaders()
@@ -117,7 +120,7 @@ def blob_id(value: object) -> BlobId:
 
 
 def key_text(value: object) -> str:
-    """An object's key. An empty one would have no place after "from the start" in a listing."""
+    """Validate an object key. It cannot be empty, because "" means the start of a listing."""
     if type(value) is not str or not 0 < len(value) <= KEY_BYTES_MAX:
         raise refuse("key")
     return value
@@ -163,30 +166,33 @@ def version_or_none(value: object) -> VersionNumber | None:
 
 # --- values ---------------------------------------------------------------------------------------
 def tags_from(value: object) -> tuple[tuple[str, str], ...]:
-    """Tags, which are written as they are."""
     pairs = items(value)
     return tuple([_pair(pair) for pair in pairs]) if pairs else ()
 
 
 def etag_field(etag: str, md5: bytes) -> str:
-    """The ETag as it is written: nothing when it is the MD5 in hex, as for every single-part object."""
+    """Return the stored form of an ETag, which is "" if the ETag is the MD5 in hex."""
     return "" if etag == md5.hex() else etag
 
 
 def checksum_fields(checksum: Checksum | None) -> tuple[int, bytes] | None:
-    """A checksum as it is written."""
+    """Return the stored form of a checksum."""
     return None if checksum is None else (ALGORITHM_NUMBERS[checksum.algorithm], checksum.digest)
+
+
+def checksum_digest(value: object) -> bytes:
+    if type(value) is not bytes or not 4 <= len(value) <= DIGEST_BYTES_MAX:
+        raise refuse("digest")
+    return value
 
 
 def checksum_from(value: object) -> Checksum:
     number, digest = items(value)
-    if type(digest) is not bytes or not 4 <= len(digest) <= DIGEST_BYTES_MAX:
-        raise refuse("digest")
-    return Checksum(algorithm=ALGORITHMS[number], digest=digest)
+    return Checksum(algorithm=ALGORITHMS[number], digest=checksum_digest(digest))
 
 
 def headers_fields(headers: StoredHeaders | None) -> tuple[object, ...] | str | None:
-    """Stored headers as they are written: the content type alone when there is no other, the usual case."""
+    """Return the stored form of headers. In the usual case, that is only the content type."""
     if headers is None:
         return None
     plain = (
@@ -196,14 +202,14 @@ def headers_fields(headers: StoredHeaders | None) -> tuple[object, ...] | str | 
         headers.content_language,
         headers.expires,
     )
-    if headers.storage_class != STANDARD_CLASS:  # feature level 7
+    if headers.storage_class != STANDARD_CLASS:  # This needs feature level 7.
         return (headers.content_type, *plain, headers.user, headers.storage_class)
     if plain == _NONE_PLAIN and not headers.user:
         return headers.content_type if headers.content_type is not None else ()
     return (headers.content_type, *plain, headers.user)
 
 
-_HEADER_FIELDS: Final = 7  # in the list form, before the optional storage class
+_HEADER_FIELDS: Final = 7  # The length of the list form without the optional storage class.
 _NONE_PLAIN: Final = (None, None, None, None, None)
 
 
@@ -218,7 +224,7 @@ def _pair(value: object) -> tuple[str, str]:
 
 
 def headers_from(value: object) -> StoredHeaders:
-    """Stored headers from ``headers_fields``. Raises: PackingError, ValueError."""
+    """Decode the output of ``headers_fields``. Raises: PackingError, ValueError."""
     if type(value) is str:
         return _typed_headers(text(value))
     fields = items(value)
@@ -239,7 +245,7 @@ def headers_from(value: object) -> StoredHeaders:
 
 
 def storage_class_from(fields: list[Any]) -> str:
-    """The storage class in the list form of ``headers_fields``. Raises: PackingError, ValueError."""
+    """Return the storage class from the list form of headers. Raises: PackingError, ValueError."""
     if len(fields) <= _HEADER_FIELDS:
         return STANDARD_CLASS
     (label,) = fields[_HEADER_FIELDS:]
@@ -277,7 +283,7 @@ def _texts_or_none(value: object) -> tuple[str, ...] | None:
 
 
 def _seconds_or_none(value: object) -> int | None:
-    """Times of clients may lie before 1970."""
+    """Validate a time from a client, which can be before 1970."""
     if value is not None and (type(value) is not int or abs(value) > NUMBER_MAX):
         raise refuse("time")
     return value
@@ -326,15 +332,111 @@ LockFields = tuple[int, int, bool | None]
 
 
 def lock_fields(lock: ObjectLock) -> LockFields:
-    """A lock as it is written."""
+    """Return the stored form of a lock."""
     return (0 if lock.mode is None else lock.mode.value, lock.until_ms, lock.legal_hold)
 
 
 def lock_from(value: object) -> ObjectLock:
-    """Raises: PackingError, ValueError."""
+    """Decode the output of ``lock_fields``. Raises: PackingError, ValueError."""
     mode, until_ms, legal_hold = items(value)
     return ObjectLock(
         mode=LockMode(number(mode)) if mode else None,
         until_ms=number(until_ms),
         legal_hold=None if legal_hold is None else flag(legal_hold),
     )
+
+
+# --- multipart uploads ----------------------------------------------------------------------------
+_DIGEST_BYTES: Final = {
+    ChecksumAlgorithm.CRC32: 4,
+    ChecksumAlgorithm.CRC32C: 4,
+    ChecksumAlgorithm.CRC64NVME: 8,
+    ChecksumAlgorithm.SHA1: 20,
+    ChecksumAlgorithm.SHA256: 32,
+    ChecksumAlgorithm.SHA512: 64,
+    ChecksumAlgorithm.MD5: 16,
+    ChecksumAlgorithm.XXHASH64: 8,
+    ChecksumAlgorithm.XXHASH3: 8,
+    ChecksumAlgorithm.XXHASH128: 16,
+}
+_FULL_ALGORITHMS: Final = frozenset(
+    {ChecksumAlgorithm.CRC32, ChecksumAlgorithm.CRC32C, ChecksumAlgorithm.CRC64NVME}
+)
+
+
+def _part_number(value: object) -> int:
+    part = number(value)
+    if not 1 <= part <= PARTS_MAX:
+        raise refuse("part number")
+    return part
+
+
+def _part_checksum(value: object) -> Checksum:
+    """Apply combines the checksums of parts, so each digest must have its algorithm's length."""
+    checksum = checksum_from(value)
+    if len(checksum.digest) != _DIGEST_BYTES[checksum.algorithm]:
+        raise refuse("digest")
+    return checksum
+
+
+def check_checksum_type(algorithm: ChecksumAlgorithm | None, *, composite: bool) -> None:
+    """Reject a checksum type (COMPOSITE or FULL_OBJECT) that S3 lacks for the algorithm."""
+    if composite:
+        if algorithm is None or algorithm is ChecksumAlgorithm.CRC64NVME:
+            raise refuse("checksum type")
+    elif algorithm is not None and algorithm not in _FULL_ALGORITHMS:
+        raise refuse("checksum type")
+
+
+# --- codecs by type -------------------------------------------------------------------------------
+class Codec(NamedTuple):
+    """Converts a field from and to an array item. Without ``encode``, the field is packed as is."""
+
+    decode: Callable[[Any], Any]
+    encode: Callable[[Any], object] | None = None
+
+
+def fixed_bytes(count: int) -> Codec:
+    """Return the codec for exactly ``count`` bytes."""
+
+    def decode(value: object) -> bytes:
+        if type(value) is not bytes or len(value) != count:
+            raise refuse(f"{count} bytes")
+        return value
+
+    return Codec(decode)
+
+
+def _any_bytes(value: object) -> bytes:
+    if type(value) is not bytes:
+        raise refuse("byte string")
+    return value
+
+
+BucketName = Annotated[str, Codec(bucket_name)]
+ObjectKey = Annotated[str, Codec(key_text)]
+Md5 = Annotated[bytes, fixed_bytes(16)]
+Tags = Annotated[tuple[tuple[str, str], ...], Codec(tags_from)]
+PartNumber = Annotated[int, Codec(_part_number)]
+PartChecksum = Annotated[Checksum, Codec(_part_checksum, checksum_fields)]
+
+# ``layout.codec_of`` derives the codecs of optional values, tuples, enums and nested records.
+CODECS: Final[dict[object, Codec]] = {
+    bool: Codec(flag),
+    int: Codec(number),
+    str: Codec(text),
+    bytes: Codec(_any_bytes),
+    AccessKeyId: Codec(access_key_id),
+    AccountId: Codec(account_id),
+    BlobId: Codec(blob_id),
+    NodeId: Codec(node_id),
+    UploadId: fixed_bytes(ID_BYTES),
+    VersionNumber: Codec(number),
+    Body | None: Codec(body_from, body_fields),
+    Checksum: Codec(checksum_from, checksum_fields),
+    ChecksumAlgorithm: Codec(ALGORITHMS.__getitem__, ALGORITHM_NUMBERS.__getitem__),
+    CopySourceCondition: Codec(source_condition_from, source_condition_fields),
+    ObjectLock: Codec(lock_from, lock_fields),
+    StoredHeaders: Codec(headers_from, headers_fields),
+    WriteCondition: Codec(condition_from, condition_fields),
+}

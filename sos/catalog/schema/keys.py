@@ -1,16 +1,19 @@
 """Order-preserving database keys. Pure.
 
-Every key starts with table (1 byte), Raft group (1) and store epoch (2), so that several groups can share an
-environment later. Numbers are big-endian, so byte order is number order.
+Every key starts with the table (1 byte), the Raft group (1 byte) and the store epoch (2 bytes), so
+that several groups could share an environment. Numbers are big-endian, so byte order is numeric
+order.
 
-**Object keys.** An S3 key has up to 1,024 bytes, any of them NUL or 0xFF, and an LMDB key ends at 511. A key of
-at most ``PIECE`` bytes is one row of the bucket's root node. A longer one is cut into pieces of ``PIECE``; its
-last piece (1 to ``PIECE`` bytes) is a row of the node that belongs to all pieces before it. A node's id is a hash
-of bucket and those pieces, so a point lookup computes its row and never walks. So that a listing finds them, each
-piece before the last has a *pointer* row in its own node: ``PIECE`` bytes and one NUL more. Rows of a node have at
-most ``PIECE`` bytes otherwise, so the extra byte tells pointers apart, and it puts a pointer directly after the
-key that equals its piece and before every other key: depth-first order is byte order. A pointer's value counts
-the rows of its node; at zero it goes.
+An S3 key has up to 1,024 arbitrary bytes, but an LMDB key has at most 511. Object keys therefore
+form a tree. A key of at most ``PIECE`` bytes is a row of the bucket's root node. A longer key is
+cut into pieces of ``PIECE`` bytes, and its last piece is a row of the node for all preceding
+pieces. A node's id is a hash of the bucket and those pieces, so a point lookup computes its row
+directly.
+
+For listings, each piece before the last has a pointer row, whose key is the piece followed by one
+NUL. No other row of a node is that long. A pointer sorts directly after the key that equals its
+piece and before the next key, so depth-first order is byte order. A pointer's value counts the rows
+of the node that it points to, and the pointer is deleted when the count reaches zero.
 """
 
 from __future__ import annotations
@@ -27,43 +30,53 @@ POINTER_BYTES: Final = PIECE + 1
 _SCOPE: Final = b"\x00\x00\x01"  # Raft group 0, store epoch 1
 _U64: Final = struct.Struct(">Q")
 _POINTER_END: Final = b"\x00"
-# 24 bytes: nobody finds two long keys whose nodes collide, also on purpose (2 ** 96 tries).
+# With 24 bytes, finding two long keys whose nodes collide takes 2 ** 96 attempts.
 NODE_BYTES: Final = 24
 
-# Free: 0x43-0x44 keys and accounts.
-META: Final = b"\x01" + _SCOPE
-BUCKET: Final = b"\x10" + _SCOPE
-SETTING: Final = b"\x11" + _SCOPE
-OBJECT: Final = b"\x20" + _SCOPE
-OBJECT_DEEP: Final = b"\x21" + _SCOPE
-VERSION: Final = b"\x22" + _SCOPE
-BLOB: Final = b"\x30" + _SCOPE
-INLINE: Final = b"\x31" + _SCOPE
-OWED: Final = b"\x32" + _SCOPE
-FORGOTTEN: Final = b"\x33" + _SCOPE
-TOMBSTONE: Final = b"\x34" + _SCOPE
-MEMBER: Final = b"\x40" + _SCOPE
-ACCESS_KEY: Final = b"\x41" + _SCOPE
-ACCOUNT: Final = b"\x42" + _SCOPE
-REQUEST: Final = b"\x50" + _SCOPE
-REQUESTS_OF: Final = b"\x51" + _SCOPE
-DIGEST: Final = b"\x52" + _SCOPE
-INVOCATION: Final = b"\x53" + _SCOPE
-INVOCATION_EXPIRY: Final = b"\x54" + _SCOPE
-UPLOAD: Final = b"\x60" + _SCOPE
-UPLOADS_OF: Final = b"\x61" + _SCOPE
-UPLOADS_OF_DEEP: Final = b"\x62" + _SCOPE
-PART: Final = b"\x63" + _SCOPE
-MANIFEST: Final = b"\x64" + _SCOPE
-FINISHED_UPLOAD: Final = b"\x65" + _SCOPE
-RELEASING: Final = b"\x66" + _SCOPE
-ABANDONED: Final = b"\x67" + _SCOPE
+# The name of each table by its first key byte. The module ``tables`` declares more tables.
+TABLES: Final[dict[int, str]] = {}
+
+
+def table_prefix(number: int, name: str) -> bytes:
+    """Register a table's number and name, and return the prefix of its keys."""
+    assert number not in TABLES, f"table number {number:#x} is already in use"
+    TABLES[number] = name
+    return bytes([number]) + _SCOPE
+
+
+META: Final = table_prefix(0x01, "meta")
+BUCKET: Final = table_prefix(0x10, "buckets")
+SETTING: Final = table_prefix(0x11, "bucket_settings")
+OBJECT: Final = table_prefix(0x20, "objects")
+OBJECT_DEEP: Final = table_prefix(0x21, "objects_deep")
+VERSION: Final = table_prefix(0x22, "versions")
+BLOB: Final = table_prefix(0x30, "blobs")
+INLINE: Final = table_prefix(0x31, "inline_bodies")
+OWED: Final = table_prefix(0x32, "owed")
+FORGOTTEN: Final = table_prefix(0x33, "forgotten")
+TOMBSTONE: Final = table_prefix(0x34, "tombstones")
+MEMBER: Final = table_prefix(0x40, "members")
+ACCESS_KEY: Final = table_prefix(0x41, "access_keys")
+REQUEST: Final = table_prefix(0x50, "requests")
+REQUESTS_OF: Final = table_prefix(0x51, "requests_of_entry")
+DIGEST: Final = table_prefix(0x52, "digests")
+INVOCATION: Final = table_prefix(0x53, "invocations")
+INVOCATION_EXPIRY: Final = table_prefix(0x54, "invocations_by_expiry")
+UPLOAD: Final = table_prefix(0x60, "uploads")
+UPLOADS_OF: Final = table_prefix(0x61, "uploads_of")
+UPLOADS_OF_DEEP: Final = table_prefix(0x62, "uploads_of_deep")
+PART: Final = table_prefix(0x63, "parts")
+MANIFEST: Final = table_prefix(0x64, "manifests")
+FINISHED_UPLOAD: Final = table_prefix(0x65, "finished_uploads")
+RELEASING: Final = table_prefix(0x66, "releasing")
+ABANDONED: Final = table_prefix(0x67, "abandoned")
 PREFIX_BYTES: Final = len(META)
-INLINE_KEY_BYTES: Final = PREFIX_BYTES + 16  # an inline body's; what follows is the end of the body
+# In the key of an inline body, any further bytes are the end of the body.
+INLINE_KEY_BYTES: Final = PREFIX_BYTES + 16
 
 
 class Tree(NamedTuple):
-    """Two tables that together hold rows by S3 key: of short keys, and of what is below the first piece of long ones."""
+    """Two tables that hold rows by S3 key: the root nodes, and the deeper nodes of long keys."""
 
     root: bytes
     deep: bytes
@@ -72,80 +85,51 @@ class Tree(NamedTuple):
 OBJECTS: Final = Tree(OBJECT, OBJECT_DEEP)
 UPLOADS: Final = Tree(UPLOADS_OF, UPLOADS_OF_DEEP)
 
-STATE_KEY: Final = META + b"state"  # the only row outside the record sum: it holds the sum
+# This row holds the record sum, and is the only one excluded from it.
+STATE_KEY: Final = META + b"state"
 FORMAT_KEY: Final = META + b"format"
 FORMATION_KEY: Final = META + b"formation"
 MEMBERS_KEY: Final = META + b"members"
 REMOVED_KEY: Final = META + b"removed"
 DROPPING_KEY: Final = META + b"dropping"
-LEVEL_KEY: Final = META + b"level"  # only once it is above the first
-ROOT_KEY: Final = META + b"root"  # names the root access key, once it has been rotated
-
-TABLES: Final = {
-    META[0]: "meta",
-    BUCKET[0]: "buckets",
-    SETTING[0]: "bucket_settings",
-    OBJECT[0]: "objects",
-    OBJECT_DEEP[0]: "objects_deep",
-    VERSION[0]: "versions",
-    BLOB[0]: "blobs",
-    INLINE[0]: "inline_bodies",
-    OWED[0]: "owed",
-    FORGOTTEN[0]: "forgotten",
-    TOMBSTONE[0]: "tombstones",
-    MEMBER[0]: "members",
-    ACCESS_KEY[0]: "access_keys",
-    ACCOUNT[0]: "accounts",
-    REQUEST[0]: "requests",
-    REQUESTS_OF[0]: "requests_of_entry",
-    DIGEST[0]: "digests",
-    INVOCATION[0]: "invocations",
-    INVOCATION_EXPIRY[0]: "invocations_by_expiry",
-    UPLOAD[0]: "uploads",
-    UPLOADS_OF[0]: "uploads_of",
-    UPLOADS_OF_DEEP[0]: "uploads_of_deep",
-    PART[0]: "parts",
-    MANIFEST[0]: "manifests",
-    FINISHED_UPLOAD[0]: "finished_uploads",
-    RELEASING[0]: "releasing",
-    ABANDONED[0]: "abandoned",
-}
+LEVEL_KEY: Final = META + b"level"  # Absent at the first level.
+ROOT_KEY: Final = META + b"root"  # Names the root access key after a rotation.
 
 
 def describe(row_key: bytes) -> str:
-    """Table and key for a message to a person."""
+    """Return the table and key of a row for an error message."""
     table = TABLES.get(row_key[0], "unknown") if row_key else "unknown"
     if row_key.startswith(INLINE):
-        row_key = row_key[:INLINE_KEY_BYTES]  # what follows are a client's bytes
+        row_key = row_key[:INLINE_KEY_BYTES]  # The rest is client data.
     return f"catalog table {table}, key {row_key[PREFIX_BYTES:].hex()}"
 
 
 def successor(prefix: bytes) -> bytes | None:
-    """The smallest bytes greater than everything that starts with ``prefix``; None if there are none."""
+    """Return the smallest key above all keys that start with ``prefix``, or None if none exists."""
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else None
 
 
 # --- objects --------------------------------------------------------------------------------------
 def root_node(bucket_id: int, tree: Tree = OBJECTS) -> bytes:
-    """What the rows of a bucket's short keys start with."""
+    """Return the prefix of the rows for a bucket's short keys."""
     return tree.root + _U64.pack(bucket_id)
 
 
 def deep_node(bucket_id: int, lead: bytes, tree: Tree = OBJECTS) -> bytes:
-    """What the rows below ``lead`` start with; ``lead`` is one or more whole pieces."""
+    """Return the prefix of the rows below ``lead``, which is one or more whole pieces."""
     return tree.deep + hashlib.blake2b(_U64.pack(bucket_id) + lead, digest_size=NODE_BYTES).digest()
 
 
 def object_key(bucket_id: int, key: bytes) -> bytes:
-    """The row of an object."""
+    """Return the database key of an object's current version."""
     if len(key) <= PIECE:
         return OBJECT + _U64.pack(bucket_id) + key
     return tree_key(OBJECTS, bucket_id, key)
 
 
 def tree_key(tree: Tree, bucket_id: int, key: bytes) -> bytes:
-    """The row of ``key``."""
+    """Return the database key of ``key`` in ``tree``."""
     if len(key) <= PIECE:
         return tree.root + _U64.pack(bucket_id) + key
     cut = (len(key) - 1) // PIECE * PIECE
@@ -153,7 +137,7 @@ def tree_key(tree: Tree, bucket_id: int, key: bytes) -> bytes:
 
 
 def pointer_keys(bucket_id: int, key: bytes, tree: Tree = OBJECTS) -> list[bytes]:
-    """The pointer rows that lead to a long ``key``, the deepest first."""
+    """Return the keys of the pointer rows that lead to a long ``key``, deepest first."""
     pointers = []
     for cut in range((len(key) - 1) // PIECE * PIECE, 0, -PIECE):
         start = cut - PIECE
@@ -163,13 +147,13 @@ def pointer_keys(bucket_id: int, key: bytes, tree: Tree = OBJECTS) -> list[bytes
 
 
 def version_prefix(bucket_id: int, key: bytes) -> bytes:
-    """What the rows of a key's noncurrent versions start with."""
+    """Return the prefix of the rows for a key's noncurrent versions."""
     digest = hashlib.blake2b(key, digest_size=NODE_BYTES).digest()
     return VERSION + _U64.pack(bucket_id) + digest
 
 
 def version_key(bucket_id: int, key: bytes, order: int) -> bytes:
-    """The row of a noncurrent version; greater orders come first."""
+    """Return the database key of a noncurrent version. Newer versions sort first."""
     return version_prefix(bucket_id, key) + _U64.pack(_ORDER_MAX - order)
 
 
@@ -177,7 +161,7 @@ _ORDER_MAX: Final = (1 << 64) - 1
 
 
 def seek_key(node: bytes, rest: bytes) -> bytes:
-    """Where a walk of ``node`` starts that wants what is not less than ``rest``."""
+    """Return where to seek in ``node`` for the first key that is not less than ``rest``."""
     return node + (rest if len(rest) <= PIECE else rest[:PIECE] + _POINTER_END)
 
 
@@ -195,12 +179,14 @@ def blob_key(blob: BlobId) -> bytes:
 
 
 def inline_key(blob: BlobId, rest: bytes = b"") -> bytes:
-    """``rest``: the end of the body, where it would begin one more page (``records.inline_cut``)."""
+    """Return the key of an inline body. ``rest`` is the body's tail (``records.inline_cut``)."""
     return INLINE + blob + rest
 
 
 def owed_prefix(node: NodeId) -> bytes:
-    """A node id holds no NUL, so no node's list runs into another's."""
+    """Return the prefix of a node's missing replicas. It is unambiguous: node ids contain no
+    NUL.
+    """
     return OWED + node.encode() + b"\x00"
 
 
@@ -222,11 +208,6 @@ def member_key(node: NodeId) -> bytes:
 
 def access_key_key(access_key: AccessKeyId) -> bytes:
     return ACCESS_KEY + access_key.encode()
-
-
-def account_key(number: str) -> bytes:
-    """By the number of 12 digits: two accounts cannot have the same."""
-    return ACCOUNT + number.encode()
 
 
 def request_key(request_id: RequestId) -> bytes:
@@ -278,10 +259,10 @@ def abandoned_key(bucket_id: int) -> bytes:
 
 
 def behind(table: bytes) -> bytes:
-    """Above every key of ``table``, and below those of the next."""
+    """Return a key above all keys of ``table`` and below those of the next table."""
     return bytes([table[0] + 1])
 
 
 def first_index_of(blob: BlobId) -> int:
-    """The applied index at which the blob's upload began."""
+    """Return the applied index at which the blob's upload began."""
     return int.from_bytes(blob[:8], "big")

@@ -1,7 +1,8 @@
-"""Lifecycle rules of a bucket: what falls due when. Pure; apply, the walk that looks for what is due, and answers use it.
+"""A bucket's lifecycle rules, and the times at which they expire versions and uploads. Pure.
 
-Source: s3.md 1.3 (UG: lifecycle-expire-general-considerations, intro-lifecycle-rules). Everything falls due at a midnight
-UTC: an age in days is counted from the second it began and rounded up to the next one, so nothing ever goes early.
+Apply, the lifecycle scan and S3 responses all use this module. Everything expires at midnight UTC.
+An age in days is added to the start time and rounded up to the next midnight, so nothing expires
+early (S3 User Guide, Lifecycle configuration elements).
 """
 
 from __future__ import annotations
@@ -21,23 +22,26 @@ from sos.catalog.schema.model import Expiry, ObjectRecord
 from sos.catalog.schema.rule_index import Needs, Ranking, RuleSet, Spans
 
 DAY_MS: Final = 24 * 3600 * 1000
-_LAST_MIDNIGHT_MS: Final = 253_402_214_400_000  # of the year 9999
+_LAST_MIDNIGHT_MS: Final = 253_402_214_400_000  # In the year 9999.
 _VERSION: Final = 1
-_KEPT_BYTES_MAX: Final = 128 * MIB  # 100 buckets with 1,000 plain rules, 2,000 with 50
+# Enough for 100 buckets with 1,000 plain rules, or 2,000 with 50.
+_KEPT_BYTES_MAX: Final = 128 * MIB
 
 
 class FilterForm(Enum):
-    """How the client wrote what a rule covers; it reads the same again. The value is what is stored."""
+    """The XML form of a rule's filter, kept so that it reads back unchanged. The value is
+    stored.
+    """
 
-    PREFIX = 1  # a ``Prefix`` beside the ``Filter`` that newer clients send
-    PLAIN = 2  # a ``Filter`` with one condition
-    AND = 3  # a ``Filter`` with an ``And``
-    EMPTY = 4  # a ``Filter`` with nothing in it
+    PREFIX = 1  # A legacy ``Prefix`` element instead of a ``Filter``.
+    PLAIN = 2  # A ``Filter`` with one condition.
+    AND = 3  # A ``Filter`` with an ``And``.
+    EMPTY = 4  # An empty ``Filter``.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LifecycleRule:
-    """One ``Rule``. What is None was not said; sizes are in bytes, both limits are exclusive."""
+    """One lifecycle rule. None means not specified. Size limits are exclusive and in bytes."""
 
     name: str
     is_enabled: bool
@@ -47,14 +51,14 @@ class LifecycleRule:
     larger_than: int | None = None
     smaller_than: int | None = None
     days: int | None = None
-    date_ms: int | None = None  # a midnight UTC
+    date_ms: int | None = None  # Always a midnight UTC.
     removes_markers: bool | None = None  # ExpiredObjectDeleteMarker
     noncurrent_days: int | None = None
-    newer_noncurrent: int | None = None  # so many noncurrent versions stay, whatever their age
+    newer_noncurrent: int | None = None  # This many noncurrent versions are kept regardless of age.
     abort_days: int | None = None
 
     def covers(self, key: str, size_bytes: int, tags: tuple[tuple[str, str], ...]) -> bool:
-        """Whether the rule is in force and its filter holds for a version."""
+        """Return whether the rule is enabled and its filter matches a version."""
         return (
             self.is_enabled
             and key.startswith(self.prefix or "")
@@ -64,39 +68,40 @@ class LifecycleRule:
         )
 
     def expiry_ms(self, modified_ms: int) -> int | None:
-        """When a current version falls due that was written at ``modified_ms``; None: never by this rule."""
+        """Return when a current version expires, or None if this rule never expires it."""
         if self.days is not None:
             return midnight_after(modified_ms + self.days * DAY_MS)
         return None if self.date_ms is None else min(self.date_ms, _LAST_MIDNIGHT_MS)
 
     def marker_expiry_ms(self, modified_ms: int) -> int | None:
-        """When a delete marker falls due that is the only version of its key (UG: ManagingDelMarkers)."""
+        """Return when a delete marker expires if it is the only version of its key."""
         if self.removes_markers:
             return midnight_after(modified_ms)
         return self.expiry_ms(modified_ms)
 
     def noncurrent_expiry_ms(self, since_ms: int) -> int | None:
-        """When a version falls due that is noncurrent since ``since_ms``, if enough newer ones are kept."""
+        """Return when a version that became noncurrent at ``since_ms`` expires, by age alone."""
         if self.noncurrent_days is None:
             return None
         return midnight_after(since_ms + self.noncurrent_days * DAY_MS)
 
     def abort_ms(self, initiated_ms: int) -> int | None:
-        """When a multipart upload falls due that is still in progress."""
+        """Return when an incomplete multipart upload is aborted."""
         if self.abort_days is None:
             return None
         return midnight_after(initiated_ms + self.abort_days * DAY_MS)
 
 
 class Rules(tuple[LifecycleRule, ...]):
-    """Those of one bucket, as they were written.
+    """The lifecycle rules of one bucket, in their original order.
 
-    Apply asks them for each write, and hundreds of writes share an entry: to ask each of a thousand rules cost an
-    election. So they are sorted once, into sets of rules (``sos.catalog.schema.rule_index``).
+    Apply evaluates them for each of the hundreds of writes in an entry. Testing 1,000 rules one by
+    one could outlast an election timeout, so they are indexed once
+    (``sos.catalog.schema.rule_index``).
     """
 
     def covering(self, key: str, size_bytes: int, tags: tuple[tuple[str, str], ...]) -> RuleSet:
-        """Those for which ``LifecycleRule.covers`` holds."""
+        """Return the set of rules for which ``LifecycleRule.covers`` holds."""
         prefixes, sizes, needs = self._filters
         return prefixes.around(_utf8(key)) & sizes.around(size_bytes) & needs.met_by(tags)
 
@@ -104,7 +109,8 @@ class Rules(tuple[LifecycleRule, ...]):
     def _filters(self) -> tuple[Spans[bytes], Spans[float], Needs]:
         prefixes = [_utf8(rule.prefix or "") for rule in self]
         return (
-            Spans([(prefix, prefix + b"\xff") for prefix in prefixes]),  # no UTF-8 has that byte
+            # 0xFF never occurs in UTF-8.
+            Spans([(prefix, prefix + b"\xff") for prefix in prefixes]),
             Spans([_sizes(rule) for rule in self]),
             Needs([rule.tags for rule in self]),
         )
@@ -127,7 +133,7 @@ def _utf8(name: str) -> bytes:
 
 
 def _sizes(rule: LifecycleRule) -> tuple[float, float]:
-    """The least that it covers, and the least above; none if it is not in force."""
+    """Return the half-open range of sizes that a rule covers. It is empty for a disabled rule."""
     low = 0 if rule.larger_than is None else rule.larger_than + 1
     high = inf if rule.smaller_than is None else rule.smaller_than
     return (low, high) if rule.is_enabled else (0, 0)
@@ -137,17 +143,17 @@ NO_RULES: Final = Rules()
 
 
 def midnight_after(time_ms: int) -> int:
-    """The first midnight UTC later than ``time_ms``, but none later than a header can say."""
+    """Return the first midnight UTC after ``time_ms``, capped at what an HTTP date can express."""
     return min((time_ms // DAY_MS + 1) * DAY_MS, _LAST_MIDNIGHT_MS)
 
 
 def is_due(when_ms: int | None, now_ms: int) -> bool:
-    """Whether the time has come."""
+    """Return whether the due time has been reached."""
     return when_ms is not None and when_ms <= now_ms
 
 
 def first_expiry(rules: Rules, key: str, record: ObjectRecord) -> Expiry | None:
-    """When a current version goes; of several rules the earliest counts (UG: lifecycle-conflicts)."""
+    """Return when a current version expires. If several rules match, the earliest time wins."""
     if not rules:
         return None
     covering = rules.covering(key, record.size_bytes, record.tags)
@@ -158,7 +164,7 @@ def first_expiry(rules: Rules, key: str, record: ObjectRecord) -> Expiry | None:
 
 
 def first_abort(rules: Rules, key: str, initiated_ms: int) -> Expiry | None:
-    """When a multipart upload into ``key`` goes that is still in progress."""
+    """Return when an incomplete multipart upload to ``key`` is aborted."""
     places = rules.by_abort_days.candidates(rules.covering(key, 0, ()))
     return _first((rules[at].abort_ms(initiated_ms), rules[at].name) for at in places)
 
@@ -170,7 +176,7 @@ def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
 
 # --- as the bucket's setting keeps them ---------------------------------------------------------------
 def pack_rules(rules: Sequence[LifecycleRule]) -> bytes:
-    """The stored document."""
+    """Return the stored form of the rules."""
     return pack((_VERSION, [_fields(rule) for rule in rules]))
 
 
@@ -193,7 +199,7 @@ def _fields(rule: LifecycleRule) -> tuple[object, ...]:
 
 
 class _Kept:
-    """The rules that were used last, bounded by their memory: a thousand take 12 ms to read, and every write asks."""
+    """An LRU cache of parsed rules, bounded by memory. Parsing 1,000 rules takes 12 ms."""
 
     def __init__(self) -> None:
         self._rules: OrderedDict[bytes, Rules] = OrderedDict()
@@ -212,7 +218,7 @@ class _Kept:
 
 
 def _memory_bytes(data: bytes, rules: Rules) -> int:
-    """Rather more than they take once they are sorted; measured with tracemalloc."""
+    """Return an upper estimate of the memory that the indexed rules take."""
     return 3000 + 7 * len(data) + sum(1100 + 200 * len(rule.tags) for rule in rules)
 
 
@@ -220,7 +226,9 @@ _kept: Final = _Kept()
 
 
 def unpack_rules(data: bytes) -> Rules:
-    """Rules from ``pack_rules``. None, for other bytes: apply reads them, and may not fail."""
+    """Decode the output of ``pack_rules``. Other bytes give no rules, because apply must not
+    fail.
+    """
     return _kept.get(data)
 
 

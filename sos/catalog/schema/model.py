@@ -1,7 +1,4 @@
-"""The words of the catalog: records, commands, results and rejections. Frozen values, no behaviour that needs I/O. Pure.
-
-Whatever varies between nodes (time, ids, random) is decided before a command is proposed and travels in it.
-"""
+"""The catalog's ids, records and conditions, as immutable values. Pure."""
 
 from __future__ import annotations
 
@@ -11,29 +8,33 @@ from typing import Final, NamedTuple, NewType
 
 from sos.base.values import value
 
-# 16 bytes: applied index when the upload began (8, big-endian) + 8 (``blob/ids.py``).
+# 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See
+# ``sos.blob.ids``.
 BlobId = NewType("BlobId", bytes)
 RequestId = NewType("RequestId", bytes)  # 16 bytes: gateway session (8) + counter (8, big-endian)
 AccessKeyId = NewType("AccessKeyId", str)
-# "name@incarnation", incarnation = 16 hex digits; Raft counts by this.
+# "name@incarnation", where the incarnation has 16 hex digits. Raft identifies members by it.
 NodeId = NewType("NodeId", str)
 UploadId = NewType("UploadId", bytes)  # 16 bytes: position number (8, big-endian) + 8 random
-AccountId = NewType("AccountId", str)  # canonical id; "": the root account
+AccountId = NewType("AccountId", str)  # A canonical id, or "" for the root account.
 CANONICAL_ID: Final = re.compile(r"[0-9a-f]{64}")
-VersionNumber = NewType("VersionNumber", int)  # ``Position.number`` of the write; 0 is "null"
+# ``Position.number`` of the write, or 0 for the "null" version.
+VersionNumber = NewType("VersionNumber", int)
 NULL_VERSION: Final = VersionNumber(0)
-# What a request without a signature is proposed by, and the account that it has: nobody can prove to be either.
+# The access key and account of unsigned requests. No client can authenticate as either.
 ANONYMOUS: Final = AccessKeyId("!anonymous")
 NOBODY: Final = AccountId("nobody")
-ROOT_ACCOUNT: Final = AccountId("root")  # as the owner of an object, where "" means the bucket's
+# The root account as an object's owner, where "" means the bucket's owner.
+ROOT_ACCOUNT: Final = AccountId("root")
 STANDARD_CLASS: Final = "STANDARD"
 
 
 # --- values ---------------------------------------------------------------------------------------
 class ChecksumAlgorithm(Enum):
-    """S3's checksum algorithms; the value is the header suffix."""
+    """S3's checksum algorithms. The value is the suffix of the header name."""
 
-    # Each is one object; ``Enum`` would hash its name in Python, three times a PUT on every node.
+    # Members are singletons. ``Enum`` would hash the name in Python, three times per PUT on every
+    # node.
     __hash__ = object.__hash__
 
     CRC32 = "crc32"
@@ -50,7 +51,7 @@ class ChecksumAlgorithm(Enum):
 
 @value()
 class Checksum:
-    """A checksum of bytes (FULL_OBJECT); ``digest`` is raw, big-endian. Of a COMPOSITE one the record says so."""
+    """A checksum with a raw, big-endian digest. The enclosing record says if it is COMPOSITE."""
 
     algorithm: ChecksumAlgorithm
     digest: bytes
@@ -58,9 +59,10 @@ class Checksum:
 
 @value()
 class StoredHeaders:
-    """Headers that are stored and returned as sent (S3 API: PutObject). ``None``: not sent.
+    """Headers that are stored and returned as sent (S3 API: PutObject). None means not sent.
 
-    ``user`` holds ``x-amz-meta-*`` without that prefix, names lower-case, in order of name.
+    ``user`` holds the ``x-amz-meta-*`` headers without that prefix, in lower case and sorted by
+    name.
     """
 
     content_type: str | None = None
@@ -70,12 +72,14 @@ class StoredHeaders:
     content_language: str | None = None
     expires: str | None = None
     user: tuple[tuple[str, str], ...] = ()
-    storage_class: str = STANDARD_CLASS  # a label: every class is stored in the same way
+    storage_class: str = STANDARD_CLASS  # Only a label: all classes are stored alike.
 
 
 @value()
 class InlineBody:
-    """A body of at most ``INLINE_BYTES_MAX`` bytes that travels in the command and lives in the catalog."""
+    """A body of at most ``INLINE_BYTES_MAX`` bytes, sent in the command and stored in the
+    catalog.
+    """
 
     blob: BlobId
     data: bytes
@@ -87,7 +91,7 @@ class BlobBody:
 
     blob: BlobId
     size_bytes: int
-    crc64: bytes  # CRC64NVME of the whole blob, raw
+    crc64: bytes  # The raw CRC64NVME of the whole blob.
     holders: tuple[NodeId, ...]
 
 
@@ -95,14 +99,14 @@ Body = InlineBody | BlobBody
 
 
 class LockMode(Enum):
-    """How a retention period binds (UG: object-lock). The value is what is stored."""
+    """The mode of a retention (S3 User Guide, Object Lock). The value is stored."""
 
-    GOVERNANCE = 1  # who may, can lift it
-    COMPLIANCE = 2  # nobody can
+    GOVERNANCE = 1  # A principal with the bypass permission can override it.
+    COMPLIANCE = 2  # No principal can override it.
 
 
 class ObjectLock(NamedTuple):
-    """What keeps a version from being deleted. ``legal_hold is None``: nobody ever said."""
+    """The retention and legal hold of a version. ``legal_hold`` is None if it was never set."""
 
     mode: LockMode | None = None
     until_ms: int = 0
@@ -111,47 +115,47 @@ class ObjectLock(NamedTuple):
 
 @value()
 class ObjectRecord:
-    """A version of a key: the current one, or one of the noncurrent ones below it.
+    """A current or noncurrent version of a key.
 
-    What follows ``commit_index`` has its default in nearly all records, which then are written without it.
+    The fields after ``commit_index`` nearly always have their defaults, and are then not stored.
     """
 
-    blob: BlobId | None  # None: empty object, no bytes anywhere
-    inline: bool  # True: the bytes are in the catalog, in the table of inline bodies
+    blob: BlobId | None  # None for an empty object.
+    inline: bool  # Whether the bytes are in the catalog's table of inline bodies.
     size_bytes: int
-    etag: str  # without quotes
+    etag: str  # Without quotes.
     md5: bytes
     modified_ms: int
     checksum: Checksum
     headers: StoredHeaders
-    commit_index: int  # log index of the entry that wrote it
-    # ``Position.number`` of its command; 0: written before the bucket was ever versioned.
+    commit_index: int  # The index of the log entry that wrote the version.
+    # ``Position.number`` of the write, or 0 if the bucket had never been versioned.
     number: int = 0
-    is_null: bool = True  # its version id is "null"; else it is made from ``number``
-    is_marker: bool = False  # a delete marker: no bytes, no headers
-    older: int = 0  # of the current version: how many noncurrent ones the key has
-    null_order: int = 0  # of the current version: ``order`` of the noncurrent null version, 0: none
-    composite: bool = False  # the checksum is one of the parts' checksums (COMPOSITE)
-    part_count: int = 0  # 0: not uploaded in parts
-    manifest: UploadId | None = None  # the bytes are the parts of this upload
+    is_null: bool = True  # Whether the version id is "null". Otherwise it encodes ``number``.
+    is_marker: bool = False  # A delete marker has no bytes and no headers.
+    older: int = 0  # In a current version, the number of noncurrent versions of the key.
+    null_order: int = 0  # In a current version, the ``order`` of the noncurrent null version, or 0.
+    composite: bool = False  # Whether the checksum is computed from the checksums of the parts.
+    part_count: int = 0  # 0 unless the object was uploaded in parts.
+    manifest: UploadId | None = None  # The upload whose parts hold the bytes.
     tags: tuple[tuple[str, str], ...] = ()
-    acl: str = ""  # name of a canned ACL; "": private
-    owner: AccountId = AccountId("")  # "": the bucket's
+    acl: str = ""  # The name of a canned ACL, or "" for private.
+    owner: AccountId = AccountId("")  # "" means the bucket's owner.
     lock: ObjectLock | None = None
 
     @property
     def order(self) -> int:
-        """Among the versions of its key: greater is newer."""
+        """The sort key among the versions of a key. A greater order is newer."""
         return self.number or self.commit_index << 16
 
     @property
     def version(self) -> VersionNumber:
-        """What its version id is made from."""
+        """The number that the version id encodes."""
         return NULL_VERSION if self.is_null else VersionNumber(self.number)
 
 
 class Versioning(Enum):
-    """The versioning state of a bucket (S3 API: PutBucketVersioning). The value is what is stored."""
+    """The versioning state of a bucket (S3 API: PutBucketVersioning). The value is stored."""
 
     NEVER = 0
     ENABLED = 1
@@ -159,7 +163,7 @@ class Versioning(Enum):
 
 
 class BucketSetting(Enum):
-    """A configuration document of a bucket, in a row of its own. The value is what is stored."""
+    """A kind of bucket configuration document. Each has its own row. The value is stored."""
 
     TAGGING = 1
     CORS = 2
@@ -168,38 +172,40 @@ class BucketSetting(Enum):
     ACL = 5
     OWNERSHIP = 6
     PUBLIC_ACCESS_BLOCK = 7
-    OBJECT_LOCK = 8  # never removed: the bucket has object lock
+    OBJECT_LOCK = 8  # This setting enables object lock and is never removed.
 
 
 @value()
 class BucketRecord:
-    """A bucket with its counters (kept by every write in the same transaction).
+    """A bucket and its counters, which every write updates in the same transaction.
 
-    ``object_count`` counts current versions that are no delete markers; ``size_bytes`` is of all versions.
-    What follows ``bucket_id`` has its default in most records, which then are written without it.
+    ``object_count`` counts current versions other than delete markers. ``size_bytes`` covers all
+    versions. The fields after ``bucket_id`` are not stored if they all have their defaults.
     """
 
     name: str
     created_ms: int
     object_count: int
     size_bytes: int
-    bucket_id: int  # ``Position.number`` of its creation; keys of objects carry it: a re-created bucket is new
+    # ``Position.number`` of the creation. Object rows include it, so a recreated bucket starts
+    # empty.
+    bucket_id: int
     versioning: Versioning = Versioning.NEVER
-    version_count: int = 0  # noncurrent versions, and current delete markers
+    version_count: int = 0  # Noncurrent versions and current delete markers.
     owner: AccountId = AccountId("")
-    # ``Position.number`` of the last change of who may do what; 0: as created.
+    # ``Position.number`` of the last change to the access settings, or 0 if there was none.
     access_epoch: int = 0
-    configured: int = 0  # bit ``1 << setting.value`` for each ``BucketSetting`` that has a row
-    upload_count: int = 0  # multipart uploads in progress
+    configured: int = 0  # Bit ``1 << setting.value`` is set for each stored ``BucketSetting``.
+    upload_count: int = 0  # Multipart uploads in progress.
 
 
 @value()
 class BlobRecord:
-    """A counted blob. Only ``reference_count == 0`` forgets it, and then it is never named again.
+    """A reference-counted blob. At zero references it is forgotten and cannot be referenced again.
 
-    ``holders`` holds every node that reported a copy, in order of name, also nodes that are no members (a learner
-    collects them before it votes; those of a removed member go with the blob). Inline blobs have no ``crc64``
-    and no holders.
+    ``holders`` lists, sorted by name, every node that reported a replica. That includes
+    non-members: a learner collects replicas before it votes, and a removed member stays listed
+    until the blob is deleted. Inline blobs have no ``crc64`` and no holders.
     """
 
     blob: BlobId
@@ -219,32 +225,32 @@ class UploadRecord:
     key: str
     initiated_ms: int
     headers: StoredHeaders
-    algorithm: ChecksumAlgorithm | None  # None: the client named none; the object gets a CRC64NVME
-    composite: bool  # of checksums of the parts
-    key_order: int  # ``ObjectRecord.order`` of the current version then; 0: the key was absent
+    algorithm: ChecksumAlgorithm | None  # If the client named none, the object gets a CRC64NVME.
+    composite: bool  # Whether the object's checksum will be COMPOSITE.
+    key_order: int  # ``ObjectRecord.order`` of the key when the upload began, or 0 if absent.
     tags: tuple[tuple[str, str], ...] = ()
     acl: str = ""
     lock: ObjectLock | None = None
-    initiator: AccountId = AccountId("")  # as ``ObjectRecord.owner``
+    initiator: AccountId = AccountId("")  # Encoded like ``ObjectRecord.owner``.
 
 
 @value()
 class PartRecord:
-    """A part of an upload, and later of the object that it became."""
+    """A part of an upload, and later of the completed object."""
 
     number: int
-    blob: BlobId | None  # None: no bytes
+    blob: BlobId | None  # None for an empty part.
     inline: bool
     size_bytes: int
     md5: bytes
     modified_ms: int
-    sent: Checksum | None  # what the client sent with it
-    # What a FULL_OBJECT checksum is combined from; None: the upload is COMPOSITE.
+    sent: Checksum | None  # The checksum that the client sent.
+    # The input to the object's FULL_OBJECT checksum, or None if the upload is COMPOSITE.
     whole: Checksum | None
 
 
 class Expiry(NamedTuple):
-    """When something goes, and the name of the lifecycle rule that says so."""
+    """An expiration time, and the name of the lifecycle rule that sets it."""
 
     when_ms: int
     rule: str
@@ -252,33 +258,33 @@ class Expiry(NamedTuple):
 
 @value()
 class Stored:
-    """PutObject and CopyObject took effect."""
+    """The result of a command that stored an object."""
 
     etag: str
     modified_ms: int
     checksum: Checksum
     commit_index: int
-    version: VersionNumber | None = None  # None: the bucket was never versioned
+    version: VersionNumber | None = None  # None if the bucket was never versioned.
     composite: bool = False
-    # Of a copy, if the source's bucket was ever versioned.
+    # The source version of a copy, if the source bucket was ever versioned.
     source_version: VersionNumber | None = None
-    expiry: Expiry | None = None  # by the bucket's lifecycle
+    expiry: Expiry | None = None  # Set by the bucket's lifecycle rules.
 
 
 @value()
 class FinishedUpload:
-    """What became of an upload: kept for a day, so that whoever asks again gets the same answer (s3.md 7)."""
+    """The outcome of an upload. It is kept for a day, so that a retry gets the same response."""
 
     bucket_id: int
     key: str
     finished_ms: int
-    parts_digest: bytes  # of the list in its CompleteMultipartUpload; empty: it was aborted
-    result: Stored | None  # None: it was aborted
+    parts_digest: bytes  # The digest of the completed part list, or empty after an abort.
+    result: Stored | None  # None after an abort.
 
 
 @value()
 class Manifest:
-    """The parts of an object in order: their numbers, and where each ends in the object, in bytes."""
+    """The parts of an object in order: their numbers, and the byte offset at which each ends."""
 
     numbers: tuple[int, ...]
     ends: tuple[int, ...]
@@ -288,8 +294,9 @@ class Manifest:
 class AccessKeyRecord:
     """An access key. ``root`` marks the current root key and every former one.
 
-    A key is limited to ``buckets``, and in each to keys with one of ``prefixes``; empty: not limited.
-    ``objects_only``: the key may write objects, but may not create, configure or delete buckets.
+    Unless they are empty, ``buckets`` and ``prefixes`` restrict the key to those buckets and key
+    prefixes. With ``objects_only``, the key may write objects but may not create, configure or
+    delete buckets.
     """
 
     access_key: AccessKeyId
@@ -297,7 +304,7 @@ class AccessKeyRecord:
     root: bool
     enabled: bool
     created_ms: int
-    name: str = ""  # for people
+    name: str = ""  # A display name.
     account: AccountId = AccountId("")
     read_only: bool = False
     buckets: tuple[str, ...] = ()
@@ -307,7 +314,7 @@ class AccessKeyRecord:
 
 @value()
 class AccountRecord:
-    """An account: it owns buckets, and has access keys. The root account has no record."""
+    """An account, which owns buckets and access keys. The root account has no record."""
 
     account: AccountId
     name: str
@@ -315,28 +322,29 @@ class AccountRecord:
 
 
 def account_number(account: AccountId) -> str:
-    """The 12 digits that resource names and clients call an account by."""
+    """Return the 12-digit number that identifies an account in ARNs."""
     return f"{int(account[:16], 16) % 10**12:012d}"
 
 
 @value()
 class Member:
-    """One voter of the member list in force. ``address`` is HOST:PORT of the node port (Raft)."""
+    """A voter in the member list. ``address`` is the HOST:PORT of its Raft port."""
 
     node: NodeId
     name: str
     address: str
     blob_address: str
     s3_address: str
-    leaving: bool = False  # counts for no blob quorum any more (protocols.md 3.6)
+    leaving: bool = False  # A leaving member's replicas do not count toward a write quorum.
 
 
 @value()
 class Removal:
-    """An incarnation that a committed list removed: it never comes back.
+    """An incarnation that a committed member list removed. It can never rejoin.
 
-    ``leaving``: it was marked so before, an operator took the member out. Else it had lost its disk or its cluster
-    was recovered without it, and its name may come back by itself under a new incarnation (protocols.md 3.3).
+    ``leaving`` is True if an operator decommissioned the member. Otherwise the member lost its disk
+    or the cluster was recovered without it, and its name may rejoin automatically with a new
+    incarnation (docs/internals/membership.md).
     """
 
     node: NodeId
@@ -345,14 +353,14 @@ class Removal:
 
 @value()
 class FormationRecord:
-    """What all nodes agree on before the cluster exists; the catalog's state at log index 1."""
+    """What all nodes agree on before the cluster exists. It is the catalog at log index 1."""
 
     cluster_id: bytes  # 16 bytes
     members: tuple[Member, ...]
     root_access_key: AccessKeyId
     root_secret_key: str
-    token_secret: bytes  # 32 bytes; authenticates listing tokens
-    owner_id: str  # 64 hex digits: canonical id of the root account
+    token_secret: bytes  # 32 bytes that authenticate continuation tokens.
+    owner_id: str  # The canonical id of the root account, in 64 hex digits.
     region: str
     created_ms: int
 
@@ -360,15 +368,15 @@ class FormationRecord:
 # --- conditions -----------------------------------------------------------------------------------
 @value()
 class WriteCondition:
-    """S3's conditions on writes and deletes (s3.md 4.3), judged in apply against the current version."""
+    """The precondition of a write or delete. Apply evaluates it against the current version."""
 
     if_none_match_any: bool = False  # If-None-Match: *
-    if_match: str | None = None  # ETag without quotes; "*" only for deletes
+    if_match: str | None = None  # An ETag without quotes. Only a delete can use "*".
 
 
 @value()
 class CopySourceCondition:
-    """``x-amz-copy-source-if-*`` (s3.md 4.2). ETags without quotes, "*" allowed; times in whole seconds."""
+    """The ``x-amz-copy-source-if-*`` headers. ETags have no quotes and can be "*"."""
 
     if_match: tuple[str, ...] | None = None
     if_none_match: tuple[str, ...] | None = None

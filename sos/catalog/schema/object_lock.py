@@ -1,6 +1,6 @@
-"""Object lock: what protects a version, and for how long. Pure.
+"""Retention periods and legal holds (S3 User Guide, Object Lock). Pure.
 
-Source: s3.md 1.3 (UG: object-lock, object-lock-managing). Judged in apply by the command's reading of the clock.
+Apply evaluates them with the clock reading in the command.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ _YEAR_DAYS: Final = 365
 
 
 class DefaultRetention(NamedTuple):
-    """What new versions in a bucket get that bring no retention; of days and years one is 0."""
+    """The retention for new versions that specify none. Either ``days`` or ``years`` is 0."""
 
     mode: LockMode
     days: int
     years: int
 
     def lock(self, lock: ObjectLock | None, written_ms: int) -> ObjectLock:
-        """``lock`` with this retention."""
+        """Return ``lock`` with this retention."""
         until_ms = written_ms + (self.days + self.years * _YEAR_DAYS) * DAY_MS
         return (lock or ObjectLock())._replace(mode=self.mode, until_ms=min(until_ms, NUMBER_MAX))
 
 
 def is_locked(lock: ObjectLock | None, now_ms: int, *, bypasses: bool) -> bool:
-    """Whether the version may not be deleted now."""
+    """Return whether the lock forbids deleting the version now."""
     if lock is None:
         return False
     if lock.legal_hold:
@@ -39,14 +39,14 @@ def is_locked(lock: ObjectLock | None, now_ms: int, *, bypasses: bool) -> bool:
 
 
 def is_retained(lock: ObjectLock, now_ms: int) -> bool:
-    """Whether its retention period is not over."""
+    """Return whether the retention period is still running."""
     return lock.mode is not None and lock.until_ms > now_ms
 
 
 def may_retain(
     lock: ObjectLock, mode: LockMode | None, until_ms: int, now_ms: int, *, bypasses: bool
 ) -> bool:
-    """Whether a retention may be replaced by this one: only by a longer one of its kind, or by who may lift it."""
+    """Return whether a retention can be replaced: by a longer one of its mode, or with a bypass."""
     if not is_retained(lock, now_ms) or (mode is lock.mode and until_ms >= lock.until_ms):
         return True
     return bypasses and lock.mode is LockMode.GOVERNANCE
@@ -54,13 +54,15 @@ def may_retain(
 
 # --- the bucket's setting -----------------------------------------------------------------------------
 def pack_retention(retention: DefaultRetention | None) -> bytes:
-    """The bucket's setting; None: object lock without a default."""
+    """Encode the bucket's setting. None enables object lock without a default retention."""
     return pack((1, None if retention is None else (retention.mode.value, *retention[1:])))
 
 
 @lru_cache(maxsize=64)
 def unpack_retention(data: bytes) -> DefaultRetention | None:
-    """From ``pack_retention``. None also for other bytes: apply reads them, and may not fail."""
+    """Decode the output of ``pack_retention``. Other bytes give None, because apply must not
+    fail.
+    """
     try:
         _, fields = items(unpack(data))
         if fields is None:
@@ -72,5 +74,5 @@ def unpack_retention(data: bytes) -> DefaultRetention | None:
 
 
 def _period(value: object) -> int:
-    """More than the S3 layer lets through, and little enough for the times that follow."""
+    """Validate a period. The bound exceeds the S3 layer's, and keeps derived times in range."""
     return min(number(value), 1 << 20)

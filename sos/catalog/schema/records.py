@@ -1,8 +1,9 @@
-"""Database values: ``checksum (8) + msgpack [tag, version, fields...]``. Pure.
+"""Encodes database values as an 8-byte checksum and msgpack ``[tag, version, fields...]``. Pure.
 
-The checksum is the CRC64NVME of key and value, big-endian, so a record that rotted, or that stands under a wrong
-key, is never returned: ``Corruption`` names table and key. What passes its checksum is trusted to have the
-shape its writer gave it; one that has not comes from a newer version or a bug and is refused the same way.
+The checksum is the big-endian CRC64NVME of the key and the body. A corrupt or misplaced record
+therefore raises ``Corruption``, which names the table and key. The fields of a record with a valid
+checksum are trusted. A record with an unknown tag, version or length comes from a newer release or
+a bug, and is rejected.
 """
 
 from __future__ import annotations
@@ -36,7 +37,6 @@ from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
     AccountId,
-    AccountRecord,
     BlobId,
     BlobRecord,
     BucketRecord,
@@ -49,26 +49,26 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import ListedObject, MemberCopies
 
 CHECKSUM_BYTES: Final = 8
-_JOINED_BYTES_MAX: Final = 1024  # copying less than this costs less than a second call
+_JOINED_BYTES_MAX: Final = 1024  # Below this size, one copy is cheaper than a second CRC call.
 SUM_MODULUS: Final = 1 << 128
 _U64: Final = struct.Struct(">Q")
 
 
 # --- checksums ------------------------------------------------------------------------------------
 def checksum(row_key: bytes, body: bytes) -> int:
-    """What stands before ``body`` under ``row_key``; also what the record adds to the record sum."""
+    """Return the checksum of a row, which is also its contribution to the record sum."""
     if len(body) < _JOINED_BYTES_MAX:
         return crc64nvme(row_key + body)
     return crc64nvme(body, crc64nvme(row_key))
 
 
 def seal(row_key: bytes, body: bytes) -> bytes:
-    """The value to store under ``row_key``."""
+    """Return the value to store under ``row_key``: the checksum followed by ``body``."""
     return checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") + body
 
 
 def unseal(row_key: bytes, value: bytes) -> bytes:
-    """The checked body of a stored value. Raises: Corruption."""
+    """Verify a stored value and return its body. Raises: Corruption."""
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
         raise bad_row(row_key, value)
@@ -76,25 +76,26 @@ def unseal(row_key: bytes, value: bytes) -> bytes:
 
 
 def is_sealed(row_key: bytes, value: bytes) -> bool:
-    """Whether ``unseal`` takes it."""
+    """Return whether the checksum of a stored value is valid."""
     return seal(row_key, value[CHECKSUM_BYTES:]) == value
 
 
 def bad_row(row_key: bytes, value: bytes) -> BadRow:
-    """What to raise for a value that is not sealed."""
+    """Return the exception for a value with an invalid checksum."""
     return BadRow(f"{describe(row_key)}: checksum does not match", row_key, value)
 
 
 def record_hash(value: bytes) -> int:
-    """What a stored value adds to the record sum: its checksum, which covers key and value."""
+    """Return the stored checksum of a value, which is its contribution to the record sum."""
     number: int = _U64.unpack_from(value)[0]
     return number
 
 
 def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[Any]:
-    """Tag, version and fields of a checked record; ``counts``: of the fields in version 1, 2, ...
+    """Verify a record and return ``[tag, version, fields...]``.
 
-    Raises: Corruption, MadeByNewer.
+    ``counts`` gives the number of fields in version 1, 2 and so on. Raises: Corruption,
+    MadeByNewer.
     """
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
@@ -117,14 +118,15 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
 
 
 def _of_another_version(row_key: bytes, fields: object, tag: int, known: int) -> Corruption:
-    """What is wrong with a record whose checksum is right. Raises: MadeByNewer, if a newer release wrote it."""
+    """Return the error for an unknown record with a valid checksum. Raises: MadeByNewer."""
     match fields:
         case [number, version, *_] if number == tag:
             check_version(describe(row_key), version, known)
     return Corruption(f"{describe(row_key)}: written by another version")
 
 
-# Tags of records: 32-41 and 48-51 below; 60-64 versions, 65-69 multipart, 70-72 settings, 73-75 keys and access.
+# Record tags: 32-41 base records, 48-51 metadata, 60-64 versions, 65-69 multipart uploads, 70-72
+# settings, 73-75 keys and access control.
 # --- records --------------------------------------------------------------------------------------
 def encode_bucket(record: BucketRecord) -> bytes:
     plain = (
@@ -142,9 +144,9 @@ PLAIN_BUCKET: Final = (0, 0, AccountId(""), 0, 0, 0)
 
 
 def bucket_details(record: BucketRecord) -> tuple[int, int, str, int, int, int]:
-    """What a record of version 2 has more than one of version 1, which has the defaults."""
+    """Return the fields that version 2 adds. Version 1 is written if all have their defaults."""
     return (
-        record.versioning.value,
+        record.versioning._value_,  # Every PUT reads this, and ``value`` is a slow property.
         record.version_count,
         record.owner,
         record.access_epoch,
@@ -206,7 +208,7 @@ def encode_object(record: ObjectRecord) -> bytes:
 
 
 _PLAIN_OBJECT: Final = (0, True, 0, 0, False, 0, None, (), "", "")
-_OBJECT_COUNTS: Final = (10, 21, 22)  # of fields, by version
+_OBJECT_COUNTS: Final = (10, 21, 22)  # The number of fields in each version.
 
 
 def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
@@ -259,10 +261,10 @@ def _with_details(record: ObjectRecord, is_marker: bool, more: Sequence[Any]) ->
 
 
 def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObject]:
-    """What a listing shows of object records: (S3 key, database key, value) each. Raises: Corruption.
+    """Decode (S3 key, database key, value) rows for a listing. Raises: Corruption.
 
-    The hot loops of a page of 1,000, hence inline what ``unseal_fields`` does. Every row is checked before any is read,
-    and all checksums are compared at once.
+    This is the hot loop of a 1,000-key page, so it inlines ``unseal_fields``. All checksums are
+    compared at once, before any row is decoded.
     """
     bodies = [value[CHECKSUM_BYTES:] for _, _, value in rows]
     checksums = [crc64nvme(row[1] + body) for row, body in zip(rows, bodies, strict=True)]
@@ -281,10 +283,10 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
         elif body.startswith(_DETAILED_START):
             # fmt: off
             (_, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm, _, _, _, _, headers,
-             number, is_null, older, _, composite, _, _, _, _, owner) = fields  # slices take longer
+             number, is_null, older, _, composite, _, _, _, _, owner) = fields  # Slicing is slower.
             # fmt: on
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
-        elif body.startswith(_LOCKED_START):  # the same with a lock, which listings do not show
+        elif body.startswith(_LOCKED_START):  # Listings do not show the lock.
             _, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm = fields[:8]
             headers, number, is_null, older, _, composite, _, _, _, _, owner = fields[12:23]
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
@@ -297,7 +299,7 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
 
 
 def _what_is_wrong(rows: Sequence[tuple[bytes, bytes, bytes]]) -> Corruption:
-    """The first damaged row, in the words of a look-up."""
+    """Return the error that a point lookup would raise for the first damaged row."""
     for _, row_key, value in rows:
         try:
             unseal_fields(row_key, value, 33, *_OBJECT_COUNTS)
@@ -310,16 +312,16 @@ _PLAIN_LISTED: Final[tuple[Any, ...]] = (False, False, NULL_VERSION, 0, 0, "")
 
 
 def is_marker_row(value: bytes) -> bool:
-    """Whether an object's row is a delete marker; six bytes tell, for listings that step over it. Not checked."""
+    """Return whether an object row is a delete marker, from six bytes and without verifying it."""
     return value.startswith(_MARKER_START, CHECKSUM_BYTES)
 
 
-# Number of fields, tag, version.
+# The packed array length, tag and version of each kind of object row.
 _PLAIN_START: Final = pack((33, 1, *range(10)))[:3]
 _DETAILED_START: Final = pack((33, 2, *range(21)))[:5]
 _LOCKED_START: Final = pack((33, 3, *range(22)))[:5]
 _MARKER_START: Final = pack((33, 2, True, *range(20)))[:6]
-# Without the call of a Python function that the class itself would be.
+# This bypasses the named tuple's constructor, which is written in Python.
 _listed_object: Final = partial(tuple.__new__, ListedObject)
 
 
@@ -349,7 +351,10 @@ def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
 
 
 def with_holder(row_key: bytes, value: bytes, node: NodeId) -> tuple[bytes, int] | None:
-    """The body of a blob's row with one more holder, and the blob's size; None if ``node`` is one. Raises: Corruption."""
+    """Add ``node`` to the holders in a blob's row, and return the new body and the blob's size.
+
+    Returns None if ``node`` is already a holder. Raises: Corruption.
+    """
     fields = unseal_fields(row_key, value, 35, 4)
     _, _, size_bytes, _, _, holders = fields
     if node in holders:
@@ -358,16 +363,17 @@ def with_holder(row_key: bytes, value: bytes, node: NodeId) -> tuple[bytes, int]
     return pack(fields), size_bytes
 
 
-_PAGE_BYTES: Final = 4096  # where it is another one, the rows are the same, and only longer
-# The page's header, the checksum, and msgpack at its longest.
+_PAGE_BYTES: Final = 4096  # Fixed, so that all nodes write the same rows whatever their page size.
+# The page header, the checksum and the longest msgpack framing.
 _INLINE_EXTRA_BYTES: Final = 16 + 8 + 11
 _INLINE_REST_MAX: Final = 64
 
 
 def inline_cut(size_bytes: int) -> int:
-    """How many bytes of an inline body stand in the value of its row; the few that would begin one more page stand in its key.
+    """Return how many bytes of an inline body go in the row's value. The rest goes in its key.
 
-    LMDB gives whole pages to a value that does not fit into half a page, and a body is often as long as a page.
+    LMDB allocates whole pages for a value larger than half a page. Bodies are often exactly a page
+    long, so the few bytes of overhead would otherwise take another page.
     """
     rest = (size_bytes + _INLINE_EXTRA_BYTES) % _PAGE_BYTES
     is_cut = rest <= _INLINE_REST_MAX and size_bytes + _INLINE_EXTRA_BYTES > _PAGE_BYTES
@@ -375,22 +381,25 @@ def inline_cut(size_bytes: int) -> int:
 
 
 def encode_inline(reference_count: int, data: bytes) -> bytes:
-    """Body and count share one row: a copy rewrites at most 16 KiB, and a PUT writes one row less."""
+    """Encode a body with its reference count.
+
+    Sharing a row saves a write per PUT, and a copy rewrites at most 16 KiB.
+    """
     return pack((36, 1, reference_count, data))
 
 
 def decode_inline(row_key: bytes, value: bytes) -> tuple[int, bytes]:
-    """Reference count and body."""
+    """Return the reference count and the body."""
     _, _, reference_count, data = unseal_fields(row_key, value, 36, 2)
     return reference_count, data + row_key[INLINE_KEY_BYTES:]
 
 
 def is_inline_row(value: bytes) -> bool:
-    """Whether a value begins as that of an inline body does. Not checked."""
+    """Return whether a value starts like an inline body, without verifying it."""
     return value.startswith(_INLINE_START, CHECKSUM_BYTES)
 
 
-_INLINE_START: Final = encode_inline(0, b"")[:3]  # number of fields, tag, version
+_INLINE_START: Final = encode_inline(0, b"")[:3]  # The array length, tag and version.
 
 
 def encode_owed(size_bytes: int) -> bytes:
@@ -478,17 +487,8 @@ def decode_root(row_key: bytes, value: bytes) -> AccessKeyId:
     return AccessKeyId(unseal_fields(row_key, value, 74, 1)[2])
 
 
-def encode_account(record: AccountRecord) -> bytes:
-    return pack((73, 1, record.account, record.name, record.created_ms))
-
-
-def decode_account(row_key: bytes, value: bytes) -> AccountRecord:
-    _, _, account, name, created_ms = unseal_fields(row_key, value, 73, 3)
-    return AccountRecord(account=account, name=name, created_ms=created_ms)
-
-
 def encode_setting(document: bytes) -> bytes:
-    """A configuration document of a bucket, opaque here."""
+    """Encode a bucket's configuration document, which is opaque here."""
     return pack((70, 1, document))
 
 
@@ -500,9 +500,9 @@ def decode_setting(row_key: bytes, value: bytes) -> bytes:
 # --- meta -----------------------------------------------------------------------------------------
 @dataclass(slots=True, kw_only=True)
 class State:
-    """The row that every batch rewrites: where the catalog stands, its digests and its totals.
+    """The row that every batch rewrites: the applied index, the digests and the totals.
 
-    Not frozen: a batch counts in its own copy, dozens of times per entry.
+    It is mutable because a batch updates its own copy dozens of times per entry.
     """
 
     index: int
@@ -583,7 +583,7 @@ def decode_level(row_key: bytes, value: bytes) -> int:
 
 
 def encode_number_and_bytes(number: int, data: bytes) -> bytes:
-    """A number and opaque bytes: stored results, member lists, chain digests."""
+    """Encode a number and opaque bytes, as used for results, member lists and chain digests."""
     return _U64.pack(number) + data
 
 

@@ -1,4 +1,4 @@
-"""What the catalog answers: results and refusals of commands, and pages and counts that views tell. Pure."""
+"""The results and rejections of commands, and the pages and counters that views return. Pure."""
 
 from __future__ import annotations
 
@@ -24,15 +24,16 @@ from sos.catalog.schema.model import (
 
 
 class Rejection(Enum):
-    """The catalog refused a valid command. The value is what is stored; never reuse one.
+    """The reason why the catalog rejected a valid command. Values are stored: never reuse one.
 
-    30-39 are of versions, 40-59 of multipart uploads, 60-69 of settings and tags, 70-79 of keys and access.
+    30-39 concern versions, 40-59 multipart uploads, 60-69 settings and tags, and 70-79 keys and
+    access control.
     """
 
     NO_SUCH_BUCKET = 1
     BUCKET_ALREADY_OWNED_BY_YOU = 2
     BUCKET_NOT_EMPTY = 3
-    NO_SUCH_KEY = 4  # If-Match on an absent key
+    NO_SUCH_KEY = 4  # If-Match on an absent key.
     PRECONDITION_FAILED_IF_MATCH = 5
     PRECONDITION_FAILED_IF_NONE_MATCH = 6
     NO_SUCH_SOURCE_BUCKET = 7
@@ -43,44 +44,45 @@ class Rejection(Enum):
     BLOB_BELOW_FLOOR = 12
     BLOB_ALREADY_NAMED = 13
     INVALID_ACCESS_KEY = 14
-    TOO_OLD_TO_REMEMBER = 15  # told as unknown: it may have been applied and forgotten
+    TOO_OLD_TO_REMEMBER = 15  # The outcome is unknown: the result may have been discarded.
     ACCESS_KEY_EXISTS = 16
     SELF_COPY_WITHOUT_CHANGE = 17
-    UNKNOWN_COMMAND = 18  # cannot be decoded by this version
+    UNKNOWN_COMMAND = 18  # This release cannot decode the command.
     SOURCE_TOO_LARGE = 19
-    NO_SUCH_VERSION = 20  # one key of a DeleteObjects names a version id that was never issued
-    ACCESS_CHANGED = 21  # who may do what was changed since the request was admitted: judge again
-    SOURCE_IS_MARKER = 30  # a copy names a delete marker by its version id
+    NO_SUCH_VERSION = 20  # A DeleteObjects entry names a version id that was never issued.
+    ACCESS_CHANGED = 21  # The access settings changed, so the request must be authorized again.
+    SOURCE_IS_MARKER = 30  # A copy names a delete marker by its version id.
     NO_SUCH_SOURCE_VERSION = 31
-    BUCKET_NEVER_VERSIONED = 32  # it has only "null" versions
-    DELETE_NEEDS_TIME = 33  # it would make a delete marker, and the command does not say when
+    BUCKET_NEVER_VERSIONED = 32  # The bucket has only "null" versions.
+    DELETE_NEEDS_TIME = 33  # A delete marker is needed, but the command has no time.
     NO_SUCH_UPLOAD = 40
-    # A conditional Complete whose key was written or deleted since Create.
+    # The key of a conditional CompleteUpload was written or deleted after CreateUpload.
     KEY_CHANGED_DURING_UPLOAD = 41
-    PART_CHECKSUM_TYPE = 42  # the part's checksum is not of the upload's algorithm
-    PART_CHECKSUM_MISSING = 43  # a COMPOSITE upload wants one with every part
-    COMPLETE_TYPE_MISMATCH = 44  # x-amz-checksum-type is not that of Create
-    COMPLETE_SIZE_MISMATCH = 45  # x-amz-mp-object-size is not the sum of the parts
-    COMPLETE_CHECKSUM_MISMATCH = 46  # the checksum of the whole object is another
+    PART_CHECKSUM_TYPE = 42  # The part's checksum does not use the upload's algorithm.
+    PART_CHECKSUM_MISSING = 43  # A COMPOSITE upload requires a checksum for every part.
+    COMPLETE_TYPE_MISMATCH = 44  # x-amz-checksum-type differs from that of CreateUpload.
+    COMPLETE_SIZE_MISMATCH = 45  # x-amz-mp-object-size is not the sum of the parts.
+    COMPLETE_CHECKSUM_MISMATCH = 46  # The checksum of the whole object does not match.
     OBJECT_TOO_LARGE = 47
-    VERSION_IS_MARKER = 60  # a delete marker has no tags
-    OBJECT_LOCKED = 61  # a retention or a legal hold protects the version
-    BUCKET_WITHOUT_LOCK = 62  # it takes no locks of objects
-    BUCKET_STATE = 63  # object lock needs versioning, for ever
+    VERSION_IS_MARKER = 60  # A delete marker has no tags.
+    OBJECT_LOCKED = 61  # A retention or a legal hold protects the version.
+    BUCKET_WITHOUT_LOCK = 62  # Object lock is not enabled for the bucket.
+    BUCKET_STATE = 63  # Object lock requires versioning to stay enabled.
     RETENTION_IN_THE_PAST = 64
-    NOTHING_TO_BYPASS = 65  # the bucket takes no locks
-    SOURCE_IN_PARTS = 48  # its bytes have to be written anew: it was uploaded in parts
-    OBJECT_OF_OTHERS = 66  # and whoever writes may only add to the bucket
-    BUCKET_ALREADY_EXISTS = 70  # and belongs to another account
+    NOTHING_TO_BYPASS = 65  # Object lock is not enabled for the bucket.
+    SOURCE_IN_PARTS = 48  # The source is a multipart object, so its bytes must be rewritten.
+    OBJECT_OF_OTHERS = 66  # The writer may not replace another account's object.
+    BUCKET_ALREADY_EXISTS = 70  # Another account owns the bucket.
     ACCOUNT_EXISTS = 71
     NO_SUCH_ACCOUNT = 72
 
 
 @value()
 class Deleted:
-    """A delete in a bucket that was ever versioned. ``version``: of the marker that was made, or of what was removed.
+    """The result of a delete in a bucket that was ever versioned.
 
-    ``is_marker``: that version is (was) a delete marker.
+    ``version`` is the new delete marker or the removed version. ``is_marker`` says whether that
+    version is a delete marker.
     """
 
     version: VersionNumber
@@ -89,38 +91,41 @@ class Deleted:
 
 @value()
 class Done:
-    """Took effect, nothing to tell. ``existed``: whether it changed anything that was there."""
+    """A success without further data. ``existed`` says whether existing state was changed."""
 
     existed: bool = True
 
 
 @value()
 class DeletedMany:
-    """Per entry, in request order: ``None`` = deleted (or was absent), ``Deleted`` in a versioned bucket, else why not."""
+    """The outcome of each entry of a DeleteObjects, in request order.
+
+    None means that the key was deleted or absent. A versioned bucket reports ``Deleted`` instead.
+    """
 
     outcomes: tuple[Rejection | Deleted | None, ...] = field(default=())
 
 
 @value()
 class UploadCreated:
-    """CreateUpload took effect."""
+    """The result of CreateUpload."""
 
     upload: UploadId
-    expiry: Expiry | None = None  # when the bucket's lifecycle aborts it
+    expiry: Expiry | None = None  # When a lifecycle rule will abort the upload.
 
 
 class PartFault(Enum):
-    """What is wrong with one listed part. The value is what is stored; never reuse one."""
+    """Why a listed part is invalid. Values are stored: never reuse one."""
 
-    INVALID = 1  # not there, or with another ETag or checksum
-    ORDER = 2  # numbers do not ascend, or a COMPOSITE upload has gaps
+    INVALID = 1  # The part is absent, or has another ETag or checksum.
+    ORDER = 2  # The numbers do not ascend, or a COMPOSITE upload has gaps.
     TOO_SMALL = 3
-    CHECKSUM_MISSING = 4  # a COMPOSITE upload wants one with every listed part
+    CHECKSUM_MISSING = 4  # A COMPOSITE upload requires a checksum for every listed part.
 
 
 @value()
 class PartRefused:
-    """CompleteUpload was refused for the listed part ``number``; nothing changed."""
+    """CompleteUpload was rejected because of part ``number``. Nothing changed."""
 
     fault: PartFault
     number: int
@@ -139,7 +144,7 @@ class SavedResult(NamedTuple):
 
 # --- what views tell ------------------------------------------------------------------------------
 class ListedObject(NamedTuple):
-    """One key of a listing. A named tuple: pages of 1,000 are built on a hot path."""
+    """One key of a listing. It is a named tuple because pages of 1,000 are built on a hot path."""
 
     key: str
     size_bytes: int
@@ -151,39 +156,40 @@ class ListedObject(NamedTuple):
     version: VersionNumber = NULL_VERSION
     older: int = 0
     number: int = 0
-    owner: AccountId = AccountId("")  # as ``ObjectRecord.owner``
+    owner: AccountId = AccountId("")  # Encoded like ``ObjectRecord.owner``.
     storage_class: str = STANDARD_CLASS
 
 
 @value()
 class KeyPage:
-    """The first entries after a position, in byte order; ``last`` is the greatest of both kinds.
+    """A page of keys and common prefixes in byte order. ``last`` is the greatest of either kind.
 
-    ``ends_early``: so many delete markers were stepped over that the rest is left to the next page, which may be empty.
-    Then ``last`` is the last of them, and that page begins right behind it, be it within a common prefix.
+    ``ends_early`` means that the page stopped after skipping many delete markers. Then ``last`` is
+    the last marker, and the next page starts right after it, even within a common prefix. That page
+    may be empty.
     """
 
     objects: list[ListedObject]
     common_prefixes: list[str]
     last: str | None
-    truncated: bool  # True only if a further entry exists, or the page ends early
+    truncated: bool  # True only if another entry exists or the page ends early.
     ends_early: bool = False
 
 
 @value()
 class VersionPosition:
-    """Where a listing of versions begins: behind all versions of ``key``, or behind one of them."""
+    """The start of a version listing: after all versions of ``key``, or after one of them."""
 
     key: str
     version: VersionNumber | None = None
-    order: int = 0  # of a null version that may be gone meanwhile; 0: look for it
+    order: int = 0  # The order of a null version, which may be gone. If 0, it is looked up.
 
 
 @value()
 class VersionPage:
-    """The first versions behind a position, by key, the newest of each first; with common prefixes among them.
+    """A page of versions and common prefixes, sorted by key and then newest first.
 
-    ``is_latest`` goes along with ``versions``. ``last``: of the last entry, None if there is none.
+    ``is_latest`` is parallel to ``versions``. ``last`` is the position of the last entry, if any.
     """
 
     versions: list[ListedObject]
@@ -195,9 +201,10 @@ class VersionPage:
 
 @value()
 class UploadPage:
-    """The first uploads after a position, by key and then by creation, with common prefixes among them.
+    """A page of uploads and common prefixes, sorted by key and then by creation.
 
-    ``last_key`` and ``last_upload`` (None: a common prefix) are of the last entry.
+    ``last_key`` and ``last_upload`` identify the last entry. For a common prefix, ``last_upload``
+    is None.
     """
 
     uploads: list[UploadRecord]
@@ -209,7 +216,7 @@ class UploadPage:
 
 @value()
 class OwedBlob:
-    """A blob of which a member has no copy."""
+    """A blob whose replica is missing on a member."""
 
     blob: BlobId
     size_bytes: int
@@ -217,7 +224,7 @@ class OwedBlob:
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class ForgottenBlob:
-    """A blob that the entry at ``index`` forgot; nodes unlink its file."""
+    """A blob that lost its last reference at log ``index``. Nodes delete its file."""
 
     index: int
     blob: BlobId
@@ -225,24 +232,24 @@ class ForgottenBlob:
 
 @value()
 class MemberCopies:
-    """What the catalog knows of one member's copies.
+    """The catalog's counters for one member's replicas.
 
-    The owed list holds blobs named while the node was a member: complete when ``since_index`` is the formation,
-    else only the full comparison knows what the node misses of older blobs.
+    The list of missing replicas covers blobs committed since ``since_index``, when the node became
+    a member. Only a full inventory comparison finds older blobs that the node lacks.
     """
 
     node: NodeId
     since_index: int
-    report_sequence: int  # of its last ReportHolders
+    report_sequence: int  # The sequence number of its last ReportHolders.
     blobs_owed: int
     bytes_owed: int
 
 
 @value()
 class MemberList:
-    """The member list in force in the catalog, and the log index of the entry that set it.
+    """The current member list, and the index of the log entry that set it.
 
-    ``epoch``: of the last `sos recover` before it; 0 if there was none.
+    ``epoch`` identifies the last `sos recover`, and is 0 if there was none.
     """
 
     index: int
@@ -252,12 +259,12 @@ class MemberList:
 
 @value()
 class Counters:
-    """Totals that are kept, never counted."""
+    """Totals that every write maintains, so that reading them needs no scan."""
 
     bucket_count: int
     object_count: int
     size_bytes: int
-    blob_count: int  # blobs in files; inline ones do not count
+    blob_count: int  # Inline bodies are not counted.
     blob_bytes: int
     forgotten_count: int
     sweep_floor: int
@@ -265,10 +272,11 @@ class Counters:
 
 @value()
 class Digests:
-    """What members compare. ``chain``: over the writes of every entry, equal on all nodes at equal index.
+    """The digests that members compare.
 
-    ``record_sum``: of the records as they stand, whatever order wrote them; a scan can recompute it.
-    ``kept``: the chain at the last indexes divisible by 1,024.
+    ``chain`` covers the writes of every entry, and is equal on all nodes at the same index.
+    ``record_sum`` covers the current rows regardless of write order, so a scan can recompute it.
+    ``kept`` holds the chain at the latest indexes that are divisible by 1,024.
     """
 
     applied_index: int
@@ -280,7 +288,7 @@ class Digests:
 
 @value()
 class CopyPoint:
-    """What a copy of the catalog holds."""
+    """The log position and size of a catalog snapshot."""
 
     index: int
     term: int
@@ -288,9 +296,10 @@ class CopyPoint:
 
 
 class Mended(NamedTuple):
-    """A catalog that was written anew (``mending``).
+    """The result of rewriting a damaged catalog (``sos.catalog.integrity.repair``).
 
-    ``last_index``, ``last_term``: where it stands. ``adds_up``: by the record sum, nothing else is missing or of another time.
+    ``last_index`` and ``last_term`` are its log position. ``adds_up`` means that the record sum
+    shows no other missing or stale rows.
     """
 
     last_index: int

@@ -1,4 +1,7 @@
-"""Which of many rules hold, without a step for each. Pure. All is built from one value for each rule, in their order."""
+"""Indexes that find the matching lifecycle rules without testing each one. Pure.
+
+Each index is built from one value per rule, in the order of the rules.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,12 @@ from itertools import accumulate
 from operator import or_, xor
 from typing import Generic, TypeVar
 
-RuleSet = int  # bit n: the rule in place n
+RuleSet = int  # Bit n stands for the rule at index n.
 _Value = TypeVar("_Value", bytes, float)
 
 
 class Spans(Generic[_Value]):
-    """Each rule holds from one value up to, but not at, another."""
+    """An index of rules that each match a half-open range of values."""
 
     def __init__(self, spans: Sequence[tuple[_Value, _Value]]) -> None:
         changes: defaultdict[_Value, RuleSet] = defaultdict(int)
@@ -30,10 +33,11 @@ class Spans(Generic[_Value]):
 
 
 class Needs:
-    """Each rule holds where all of its few needs are met."""
+    """An index of rules that each match when all of their few requirements are met."""
 
     def __init__(self, needs: Sequence[Sequence[Hashable]]) -> None:
-        # For the first needs of all rules, the second ones, and so on: who has which. None: who has no such one.
+        # Item n maps each value to the rules that have it as their nth requirement. None maps to
+        # the rules without an nth requirement.
         self._rounds: list[dict[Hashable, RuleSet]] = []
         for number in range(max(map(len, needs), default=0)):
             having: defaultdict[Hashable, RuleSet] = defaultdict(int)
@@ -53,7 +57,7 @@ class Needs:
 
 
 class Ranking:
-    """Rules by an amount of time; those that name none take no part."""
+    """Ranks rules by a duration. Rules without one are excluded."""
 
     def __init__(self, amounts: Sequence[int | None]) -> None:
         ranked = sorted((amount, at) for at, amount in enumerate(amounts) if amount is not None)
@@ -61,9 +65,10 @@ class Ranking:
         self._up_to = list(accumulate((1 << place for place in self._places), or_))
 
     def candidates(self, rules: RuleSet) -> list[int]:
-        """Two places among ``rules``, if any takes part: the first, and the first with the least amount.
+        """Return the indexes of the first ranked rule in ``rules`` and of the first shortest one.
 
-        The former counts where even the least amount ends beyond all time, so that all say the same.
+        The former wins when even the shortest duration reaches the maximum date, so that all rules
+        tie.
         """
         rules &= self._up_to[-1] if self._up_to else 0
         if not rules:

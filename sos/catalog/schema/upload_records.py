@@ -1,6 +1,6 @@
-"""Database values of multipart uploads and of the objects they became. Pure.
+"""Encodes the database values of multipart uploads and multipart objects. Pure.
 
-As ``records``: ``checksum (8) + msgpack [tag, version, fields...]``.
+The format is that of ``records``.
 """
 
 from __future__ import annotations
@@ -83,11 +83,11 @@ def decode_upload(row_key: bytes, value: bytes) -> UploadRecord:
     )
 
 
-_NO_MORE: Final = (None, "")  # of versions 1 and 2
+_NO_MORE: Final = (None, "")  # Defaults for the fields that versions 1 and 2 lack.
 
 
 def encode_uploads_of(uploads: tuple[bytes, ...]) -> bytes:
-    """The uploads in progress of one key, in order of creation; single ids, or runs of them."""
+    """Encode a key's uploads in order of creation. Each item is one id or several joined ids."""
     return pack((66, 1, b"".join(uploads)))
 
 
@@ -96,19 +96,21 @@ def decode_uploads_of(row_key: bytes, value: bytes) -> tuple[UploadId, ...]:
 
 
 def each_upload_of(row_key: bytes, value: bytes) -> Iterator[UploadId]:
-    """For who wants only the first of thousands."""
+    """Yield the ids lazily, for callers that need only the first few of thousands."""
     joined = decode_joined_uploads(row_key, value)
     return (UploadId(joined[at : at + _ID_BYTES]) for at in range(0, len(joined), _ID_BYTES))
 
 
 def decode_joined_uploads(row_key: bytes, value: bytes) -> bytes:
-    """The same ids in one piece, for ``uploads_around``."""
+    """Return the ids as one byte string, for ``uploads_around``."""
     joined: bytes = unseal_fields(row_key, value, 66, 1)[2]
     return joined
 
 
 def uploads_around(joined: bytes, upload: bytes) -> tuple[bytes, bytes]:
-    """The ids before ``upload`` and those behind it. The others are not looked at: a key may have thousands."""
+    """Return the ids before and after ``upload``. This bisects, because a key can have
+    thousands.
+    """
     places = range(0, len(joined), _ID_BYTES)
     at = _ID_BYTES * bisect_left(places, upload, key=lambda at: joined[at : at + _ID_BYTES])
     return joined[:at], joined[at:].removeprefix(upload)
@@ -153,7 +155,7 @@ def _whole(sent: Checksum | None, whole: object) -> Checksum | None:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Ten bytes a part: a read finds its parts without a look at the others."""
+    """Encode a manifest in ten bytes per part, so that a read loads only the part rows it needs."""
     count = len(manifest.numbers)
     numbers = struct.pack(f">{count}H", *manifest.numbers)
     return pack((68, 1, numbers, struct.pack(f">{count}Q", *manifest.ends)))
@@ -195,10 +197,10 @@ def decode_finished_upload(row_key: bytes, value: bytes) -> FinishedUpload:
 
 
 def encode_releasing() -> bytes:
-    """An upload whose parts are being let go, some with each entry; the key says which."""
+    """Encode the marker for an upload whose parts are being released. The key names the upload."""
     return pack((65, 1))
 
 
 def encode_abandoned() -> bytes:
-    """A deleted bucket whose uploads go, some with each entry; the key says which."""
+    """Encode the marker for a deleted bucket whose uploads are being removed."""
     return pack((74, 1))

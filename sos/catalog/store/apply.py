@@ -1,6 +1,6 @@
-"""One write transaction: decides operations one after the other and writes what they decide.
+"""Applies log entries: decides each operation and performs its writes, in one transaction.
 
-Later operations see the writes of earlier ones, of their own entry and of entries before it.
+Each operation sees the writes of all earlier operations, including those in its own entry.
 """
 
 from __future__ import annotations
@@ -22,22 +22,24 @@ from sos.catalog.schema.codec import (
     OPERATIONS,
     command_level,
     decode_command,
-    decode_entry,
+    decode_entry_rows,
     decode_member_list,
     encode_formation,
     encode_members,
     encode_result,
 )
-from sos.catalog.schema.commands import Operation, Position
-from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.records import State
 from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.upload_writer import UploadWriter
+from sos.catalog.store.writer import RowWriter
 
 FORMAT_VERSION: Final = 1
 CHAIN_BYTES: Final = 16
-PAGE_BYTES: Final = min(mmap.PAGESIZE, 32 * 1024)  # LMDB's page size
+PAGE_BYTES: Final = min(mmap.PAGESIZE, 32 * 1024)  # LMDB's page size.
 DIGEST_EVERY: Final = 1024
 DIGESTS_KEPT: Final = 64
 REMOVALS_KEPT: Final = 1000
@@ -47,7 +49,9 @@ _TOO_OLD: Final = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
 
 
 class Entry(Protocol):
-    """What is needed of a log entry; the payload's first byte tells its kind, an empty one is a NO_OP."""
+    """A log entry. The first byte of the payload gives its kind, and an empty payload is a
+    no-op.
+    """
 
     @property
     def index(self) -> int: ...
@@ -59,124 +63,145 @@ class Entry(Protocol):
     def payload(self) -> bytes: ...
 
 
-class Batch(UploadWriter):
+class Batch:
     """Applies entries, in order, in one write transaction."""
 
     def __init__(self, transaction: Transaction, state: State, *, dedupe_entries: int) -> None:
-        super().__init__(transaction, state)
+        self.state = state
+        self._rows = RowWriter(transaction, state)
+        self._blobs = BlobWriter(self._rows)
+        self._uploads = UploadWriter(self._rows, self._blobs)
+        self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()
         self._dedupe_entries = dedupe_entries
-        self._epoch: int | None = None  # of the list in force, once it was needed
-        self.held_bytes = 0  # about how much the commit writes
+        self._epoch: int | None = None  # The recovery epoch, loaded on first use.
+        self.held_bytes = 0  # An estimate of how much the commit will write.
+
+    def finish(self) -> None:
+        """Write the cached rows and the state row."""
+        self._rows.finish()
+
+    def commit(self) -> None:
+        """Commit the transaction. Call ``finish`` first."""
+        self._rows.transaction.commit()
+
+    def abort(self) -> None:
+        """Discard the transaction."""
+        self._rows.transaction.abort()
 
     # --- entries ----------------------------------------------------------------------------------
     def apply(self, entry: Entry) -> list[bytes] | None:
-        """Apply one entry; for operations their encoded results, in order."""
+        """Apply one entry. If it holds operations, return their encoded results in order."""
         state = self.state
         index = entry.index
         assert index == state.index + 1, f"entry {index} does not follow {state.index}"
         state.index, state.term = index, entry.term
-        self._trail.clear()
+        self._rows.trail.clear()
         self._forget_requests(index - self._dedupe_entries - 1)
-        if self._dropping:
-            self._go_on_dropping()
-        self._go_on_releasing()
+        self._blobs.continue_dropping()
+        self._uploads.continue_releasing()
         payload = entry.payload
         results: list[bytes] | None = None
         if payload:
             if payload[0] == OPERATIONS:
-                results = self._apply_operations(index, decode_entry(payload))
+                results = self._apply_operations(index, decode_entry_rows(payload))
             else:
                 if payload[0] != MEMBERS:
                     check_level(f"log entry {index}", UNKNOWN)
                 epoch, members = decode_member_list(payload)
                 self._set_members(index, members, epoch=epoch)
-        # a row is on a page of its own in a large catalog, however small it is; a body of 4 KiB takes two
-        self.held_bytes += PAGE_BYTES * len(self._trail) + 2 * len(payload)
+        # In a large catalog, every row dirties its own page. A 4 KiB body takes two pages.
+        self.held_bytes += PAGE_BYTES * len(self._rows.trail) + 2 * len(payload)
         self._advance_chain(index, entry.term)
         return results
 
-    def _apply_operations(self, index: int, operations: Sequence[Operation]) -> list[bytes]:
+    def _apply_operations(
+        self, index: int, operations: Sequence[tuple[bytes, int, bytes]]
+    ) -> list[bytes]:
         results: list[bytes] = []
         remembered: list[bytes] = []
         oldest = index - self._dedupe_entries
-        for ordinal, operation in enumerate(operations):
-            request_id = operation.request_id
-            encoded = self.stored_result(request_id)
+        for ordinal, (id_bytes, first_index, command) in enumerate(operations):
+            request_id = RequestId(id_bytes)
+            encoded = self._rows.stored_result(request_id)
             if encoded is None:
-                if operation.first_index < oldest:
-                    # Perhaps applied and forgotten. Not stored: every later resend is too old as well.
+                if first_index < oldest:
+                    # The operation may have been applied and its result discarded. This rejection
+                    # need not be stored, because every later resend is too old as well.
                     encoded = _TOO_OLD
-                    self._trail.append(encoded)
+                    self._rows.trail.append(encoded)
                 else:
-                    encoded = encode_result(self._decide(operation.command, index, ordinal))
+                    encoded = encode_result(self._decide(command, index, ordinal))
                     row = records.encode_number_and_bytes(index, encoded)
-                    self._add(keys.request_key(request_id), row)
+                    self._rows.add(keys.request_key(request_id), row)
                     remembered.append(request_id)
             results.append(encoded)
         if remembered:
-            self._add(keys.requests_of_key(index), b"".join(remembered))
+            self._rows.add(keys.requests_of_key(index), b"".join(remembered))
         return results
 
     def _decide(self, data: bytes, index: int, ordinal: int) -> Result:
         level = command_level(data)
-        if level > self._level:
+        if level > self._rows.feature_level:
             self._raise_level(level, index)
         try:
             command = decode_command(data)
         except PackingError:
             return Rejection.UNKNOWN_COMMAND
-        epoch = self._recovered_epoch() if self._level >= FIFTH else 0
-        decision = decide(self, command, Position(index=index, ordinal=ordinal, epoch=epoch))
+        epoch = self._recovered_epoch() if self._rows.feature_level >= FIFTH else 0
+        decision = decide(self._rows, command, Position(index=index, ordinal=ordinal, epoch=epoch))
         for write in decision.writes:
-            self.perform(write)
+            self._handlers[type(write)](write)
             hit("apply.in_command")
         return decision.result
 
     def _recovered_epoch(self) -> int:
         if self._epoch is None:
-            self._epoch = self.member_list().epoch
+            self._epoch = self._rows.member_list().epoch
         return self._epoch
 
     def _raise_level(self, level: int, index: int) -> None:
-        """The first command of a higher level. Raises: MadeByNewer: other nodes apply what this build cannot.
+        """Record the level of a command that is above the catalog's level.
 
-        To refuse it here, as other bytes that are no command, would make this replica differ from theirs.
+        Raises MadeByNewer if this build cannot apply that level. Rejecting the command instead
+        would make this replica diverge from the nodes that apply it.
         """
         check_level(f"log entry {index}", level)
-        self._level = level
-        self._replace(keys.LEVEL_KEY, records.encode_level(level))
+        self._rows.feature_level = level
+        self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
 
     def _forget_requests(self, index: int) -> None:
-        """Forget the results of the entry that is now too old; no clock, so every node forgets the same."""
+        """Delete the results of an old entry. Expiry goes by index, so all nodes delete the
+        same.
+        """
         if index < 0:
             return
-        value = self._take(keys.requests_of_key(index))
+        value = self._rows.take(keys.requests_of_key(index))
         if value is None:
             return
         ids = records.unseal(keys.requests_of_key(index), value)
         for start in range(0, len(ids), _REQUEST_BYTES):
-            removed = self._take(keys.REQUEST + ids[start : start + _REQUEST_BYTES])
+            removed = self._rows.take(keys.REQUEST + ids[start : start + _REQUEST_BYTES])
             assert removed is not None, "a remembered request has no result"
 
     def _advance_chain(self, index: int, term: int) -> None:
         state = self.state
-        trail = b"".join(self._trail)
+        trail = b"".join(self._rows.trail)
         content = state.chain + _ENTRY.pack(index, term) + trail
         state.chain = hashlib.blake2b(content, digest_size=CHAIN_BYTES).digest()
         if index % DIGEST_EVERY == 0:
             row = records.encode_number_and_bytes(index, state.chain)
-            self._add(keys.digest_key(index), row)
+            self._rows.add(keys.digest_key(index), row)
             old = index - DIGEST_EVERY * DIGESTS_KEPT
             if old >= 0:
-                self._take(keys.digest_key(old))
+                self._rows.take(keys.digest_key(old))
 
     # --- formation and members --------------------------------------------------------------------
     def form(self, record: FormationRecord) -> None:
-        """The first state of every member: log index 1, term 0 (the library's own first NO_OP)."""
+        """Write the initial state at index 1 and term 0, which matches PySyncObj's first no-op."""
         state = self.state
         state.index, state.term = 1, 0
-        self._add(keys.FORMAT_KEY, records.encode_number_and_bytes(FORMAT_VERSION, b""))
-        self._add(keys.FORMATION_KEY, encode_formation(record))
+        self._rows.add(keys.FORMAT_KEY, records.encode_number_and_bytes(FORMAT_VERSION, b""))
+        self._rows.add(keys.FORMATION_KEY, encode_formation(record))
         root = AccessKeyRecord(
             access_key=record.root_access_key,
             secret_key=record.root_secret_key,
@@ -184,35 +209,40 @@ class Batch(UploadWriter):
             enabled=True,
             created_ms=record.created_ms,
         )
-        self.perform(PutAccessKey(root))
-        self._voters = ()
+        self._handlers[PutAccessKey](PutAccessKey(root))
+        self._rows.set_members(())
         self._set_members(1, record.members)
         self._advance_chain(1, 0)
 
     def _set_members(self, index: int, members: tuple[Member, ...], *, epoch: int = 0) -> None:
-        """Put a list in force. A new member's owed list begins here; a removed one's goes with its counters.
+        """Install a member list, and start or delete the missing-replica list of each changed
+        member.
 
-        What a new member misses of older blobs only the full comparison knows (``MemberCopies.since_index``).
+        Only a full inventory comparison finds the older blobs that a new member lacks
+        (``MemberCopies.since_index``).
         """
-        before = {member.node for member in self.members()}
+        before = {member.node for member in self._rows.members()}
         now = {member.node for member in members}
         for member in members:
             if member.node not in before:
-                self._finish_dropping(member.node)
-                copies = self.member_copies(member.node)
+                self._blobs.finish_dropping(member.node)
+                copies = self._rows.member_copies(member.node)
                 sequence = 0 if copies is None else copies.report_sequence
-                self._set_copies(member.node, (index, sequence, 0, 0))
-        removed = [member for member in self.members() if member.node not in now]
+                self._rows.set_copies(member.node, (index, sequence, 0, 0))
+        removed = [member for member in self._rows.members() if member.node not in now]
         for member in removed:
-            self._drop_copies(member.node)
+            self._blobs.remove_member(member.node)
         if removed:
             self._note_removed(removed)
         row = records.encode_number_and_bytes(index, encode_members(members, epoch=epoch))
-        self._replace(keys.MEMBERS_KEY, row)
-        self._voters, self._epoch = members, epoch
+        self._rows.replace(keys.MEMBERS_KEY, row)
+        self._rows.set_members(members)
+        self._epoch = epoch
 
     def _note_removed(self, members: Sequence[Member]) -> None:
-        """Remember incarnations that must never come back; they are random, so the oldest may be forgotten."""
-        removals = list(self.removals())
+        """Record incarnations that must never rejoin. They are random, so the oldest can be
+        dropped.
+        """
+        removals = list(self._rows.removals())
         removals += [Removal(node=member.node, leaving=member.leaving) for member in members]
-        self._replace(keys.REMOVED_KEY, records.encode_removals(removals[-REMOVALS_KEPT:]))
+        self._rows.replace(keys.REMOVED_KEY, records.encode_removals(removals[-REMOVALS_KEPT:]))

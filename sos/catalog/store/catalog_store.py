@@ -1,4 +1,4 @@
-"""The catalog of the core: the single writer of its LMDB environment, snapshots and generations."""
+"""The core's catalog: the single LMDB writer, with its snapshots and generations."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.views import View, open_view
 from sos.host.disk import telling_full
 
-SCANNED_BYTES_MAX: Final = GIB  # a million small objects, six seconds; 0.06 s for ten thousand
+SCANNED_BYTES_MAX: Final = GIB  # About a million small objects, which take six seconds to scan.
 _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
@@ -68,22 +68,26 @@ _T = TypeVar("_T")
 
 
 class Space(NamedTuple):
-    """Of the catalog's file: pages that hold rows, and those that later rows will use again."""
+    """The bytes of the catalog's file that hold rows, and those that are free for reuse."""
 
     live_bytes: int
     free_bytes: int
 
 
 class CatalogStore:
-    """One open catalog. Satisfies Raft's ``StateMachine``. Not for two threads at once, but for views and copies."""
+    """An open catalog that implements Raft's ``StateMachine``.
+
+    Only views and snapshot copies may be used from other threads.
+    """
 
     def __init__(self, directory: Path, generation: int, *, dedupe_entries: int) -> None:
         self._directory = directory
         self._dedupe_entries = dedupe_entries
         self._generation = generation
         self._is_failed = False
-        self._batch: Batch | None = None  # the open transaction
-        self._held: list[Entry] = []  # its entries, to apply again if the map proves too small
+        self._batch: Batch | None = None  # The open transaction.
+        # Its entries, which are applied again if the map is too small.
+        self._held: list[Entry] = []
         self._resizer = MapResizer()
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
@@ -91,8 +95,8 @@ class CatalogStore:
         with self.view() as view:
             self._state: State = view.state()
             check_format(view)
-        # A process that died may have left its last meta page in the page cache only; the journal must not be
-        # compacted by an index that a power cut could still take back.
+        # A crashed process may have left its last meta page only in the page cache. The journal
+        # must not be compacted up to an index that a power loss could still undo.
         self.sync()
 
     @classmethod
@@ -103,10 +107,11 @@ class CatalogStore:
         *,
         dedupe_entries: int = DEDUPE_ENTRIES,
     ) -> CatalogStore:
-        """A new catalog at log index 1; when it returns, the catalog survives a power cut.
+        """Create a durable catalog at log index 1.
 
-        An environment is unreadable until its first commit, and its name is not durable by itself: the pointer
-        names it only after both. Raises: FileExistsError if there is a catalog; FatalStop, OSError.
+        An environment is unreadable until its first commit, and its directory entry needs its own
+        sync, so the pointer is written after both. Raises: FileExistsError if a catalog exists;
+        FatalStop, OSError.
         """
         path = Path(directory)
         path.mkdir(mode=0o700, exist_ok=True)
@@ -130,13 +135,14 @@ class CatalogStore:
 
     @classmethod
     def open(cls, directory: str | Path, *, dedupe_entries: int = DEDUPE_ENTRIES) -> CatalogStore:
-        """The catalog that ``current`` names; ``sos.catalog.integrity.probe`` must have passed in a child process before.
+        """Open the current generation. ``sos.catalog.integrity.probe`` must have passed first.
 
-        Raises: FileNotFoundError if there is none, Corruption, Shortage, FatalStop.
+        Raises: FileNotFoundError if there is no catalog; Corruption, Shortage, FatalStop.
         """
         path = Path(directory)
         generation = read_pointer(path)
-        (generation_directory(path, generation) / DATA_FILE).stat()  # before the others go
+        # Fail before the other generations are removed.
+        (generation_directory(path, generation) / DATA_FILE).stat()
         remove_generations(path, lambda other: other != generation)
         for copy in path.glob(f"{INCOMING}/*"):
             copy.unlink(missing_ok=True)
@@ -147,23 +153,28 @@ class CatalogStore:
 
     # --- the state machine ------------------------------------------------------------------------
     def applied(self) -> tuple[int, int]:
-        """(index, term) of the last entry whose effects are in the catalog, and visible."""
+        """Return the (index, term) of the last entry whose effects are visible to readers."""
         return self._state.index, self._state.term
 
     @property
     def durable_index(self) -> int:
-        """The journal may drop entries up to here: a power cut may take back the transaction after it."""
+        """The journal may drop entries up to this index. A power loss can undo later
+        transactions.
+        """
         return self._durable_index
 
     def apply(self, entries: Sequence[Entry], /, *, hold: bool = False) -> list[list[bytes] | None]:
-        """Apply entries that follow the last, in one transaction with their (index, term).
+        """Apply the next entries. Their effects and their (index, term) share one transaction.
 
-        ``hold``: the transaction stays open for those that follow, and nothing of it is visible before ``commit``,
-        also not in ``applied()``. The results are final all the same: whoever applies these entries again gets them.
+        With ``hold``, the transaction stays open for further entries. Nothing is visible before
+        ``commit``, not even in ``applied()``. The results are final regardless, because applying
+        the entries again yields the same ones.
 
-        Returns: for each entry of operations their encoded results, None for others.
-        Raises: FatalStop. Then nothing of the transaction took effect and the store is of no more use: after a
-        failed sync LMDB's next commit would succeed, over pages that never reached the disk.
+        Returns the encoded results for each entry of operations, and None for other entries.
+
+        Raises: FatalStop. The transaction then has no effect and the store is unusable, because
+        after a failed sync LMDB's next commit would succeed on top of pages that never reached the
+        disk.
         """
         if not entries:
             return []
@@ -178,7 +189,7 @@ class CatalogStore:
         return results
 
     def _open_batch(self) -> Batch:
-        """The open transaction. A new one first repeats the entries that an aborted one held."""
+        """Return the open batch. A new batch first reapplies the entries of an aborted one."""
         if self._batch is None:
             self._batch = Batch(
                 begin(self._environment, write=True),
@@ -204,20 +215,20 @@ class CatalogStore:
                     raise
 
     def keep_room(self, ahead_bytes: int) -> bool:
-        """Have ``ahead_bytes`` on disk for what ``apply`` adds next to what it holds, so that no commit meets a full disk.
+        """Reserve ``ahead_bytes`` on disk beyond the held writes, so that a commit cannot run out.
 
-        Returns: False if there is no space for them now. Raises: FatalStop.
+        Returns False if the disk has no space now. Raises: FatalStop.
         """
         with self._ending_on_failure():
             return self._growth.keep(ahead_bytes + self.held_bytes)
 
     @property
     def held_bytes(self) -> int:
-        """About how much ``commit`` writes."""
+        """An estimate of how much ``commit`` will write."""
         return 0 if self._batch is None else self._batch.held_bytes
 
     def commit(self) -> None:
-        """Make visible what ``apply`` holds. Raises: FatalStop, as ``apply`` does."""
+        """Make the held entries visible. Raises: FatalStop, as ``apply`` does."""
         if self._batch is None:
             return
 
@@ -238,9 +249,10 @@ class CatalogStore:
         hit("apply.after_commit")
 
     def restore_row(self, row_key: bytes, original: bytes) -> bool:
-        """Give a rotten row its old value; False if there is no such row any more. Commits what ``apply`` holds.
+        """Commit the held entries and restore a corrupt row. Return False if it needs no repair.
 
-        Raises: FatalStop, as ``apply`` does; also if ``original`` is not that value (``restoring.is_original``).
+        Raises: FatalStop, as ``apply`` does, and also if ``original`` fails
+        ``row_repair.is_original``.
         """
         self.commit()
 
@@ -250,7 +262,7 @@ class CatalogStore:
                 is_restored = restore(transaction, row_key, original)
                 transaction.commit()
             finally:
-                transaction.abort()  # does nothing after a commit
+                transaction.abort()  # This does nothing after a commit.
             return is_restored
 
         with self._ending_on_failure():
@@ -258,7 +270,7 @@ class CatalogStore:
 
     @contextmanager
     def _ending_on_failure(self) -> Iterator[None]:
-        """Whatever fails inside leaves nothing of the transaction and ends the use of this store."""
+        """On any failure, abort the transaction and make this store unusable."""
         if self._is_failed:
             raise FatalStop("the catalog failed before", exit_code=EXIT_DISK)
         self._is_failed = True
@@ -287,9 +299,11 @@ class CatalogStore:
             self._batch = None
 
     def _find_damage(self) -> Corruption | None:
-        """What would explain a broken invariant: a rotten key hides rows unnoticed once new ones stand beside it (decision 114).
+        """Search for corruption that would explain a broken invariant.
 
-        A large catalog is left to the next start. Without a find it is a bug, which must not have all members emptied.
+        A corrupt key can hide rows once new rows are written next to it. A large catalog is left to
+        the next start. If nothing is found, the failure is a bug, and must not cause every member
+        to be rebuilt.
         """
         try:
             if used_bytes(self._environment) <= SCANNED_BYTES_MAX:
@@ -304,30 +318,32 @@ class CatalogStore:
     # --- reads ------------------------------------------------------------------------------------
     @property
     def generation(self) -> int:
-        """Rises when a snapshot replaces the environment."""
+        """A number that increases when a snapshot replaces the environment."""
         return self._generation
 
     def view(self) -> View:
-        """The catalog as it is now; also in other threads. Raises: Corruption, Unavailable."""
+        """Open a view of the committed state, from any thread. Raises: Corruption, Unavailable."""
         with self._resizer.pinned():
             return open_view(self._environment, self._generation)
 
     def members(self) -> MemberList:
-        """The member list in force, and the index of the entry that set it."""
+        """Return the current member list, and the index of the entry that set it."""
         with self.view() as view:
             return view.member_list()
 
     def space(self) -> Space:
-        """As of the last commit."""
+        """Return the space usage as of the last commit."""
         live = live_bytes(self._environment)
         return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
 
     def clear_stale_readers(self) -> int:
-        """Free the slots of readers whose process died: they pin old pages until the disk is full."""
+        """Free the reader slots of dead processes, which would pin old pages until the disk
+        fills.
+        """
         return self._environment.reader_check()
 
     def reading_processes(self) -> set[int]:
-        """Process ids of those that hold a view now."""
+        """Return the ids of the processes that have a view open."""
         return reading_processes(self._environment)
 
     def sync(self) -> None:
@@ -340,7 +356,7 @@ class CatalogStore:
         self._durable_index = self._state.index
 
     def close(self) -> None:
-        """Commit, sync and close. Views must be closed before."""
+        """Commit, sync and close. Close all views first."""
         if not self._is_failed:
             self.commit()
             self.sync()
@@ -348,7 +364,7 @@ class CatalogStore:
 
     @property
     def file(self) -> Path:
-        """Where the rows lie."""
+        """The LMDB data file."""
         return self._path() / DATA_FILE
 
     def _path(self) -> Path:
@@ -357,13 +373,14 @@ class CatalogStore:
     # --- snapshots --------------------------------------------------------------------------------
     @property
     def compacted_file(self) -> Path:
-        """The place for a copy that is to replace this very catalog; the next start removes what a crash left there."""
+        """The path for a compacted replacement of this catalog. Startup removes any leftover."""
         return self._directory / COMPACTED_FILE
 
     def copy_snapshot(self, file: str | Path) -> CopyPoint:
-        """A consistent, compacted copy in a new durable file. Long: run it in a thread, next to ``apply``.
+        """Write a consistent, compacted snapshot to a new durable file.
 
-        Raises: FileExistsError, LmdbError, OSError.
+        This is slow, so run it in a thread while ``apply`` continues. Raises: FileExistsError,
+        LmdbError, OSError.
         """
         path = Path(file)
         with self._resizer.pinned():
@@ -371,15 +388,17 @@ class CatalogStore:
         return check_snapshot(path)
 
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> CopyPoint:
-        """Adopt a checked copy on the same file system as a new generation; ``file`` is moved.
+        """Move a verified snapshot on the same file system into place as a new generation.
 
-        ``boundary`` is kept beside it for ``boundary()``: what the journal needs if a crash comes before its
-        reset (protocols.md 6). When this returns, the new generation survives a power cut; a crash before leaves
-        the old one whole. Views of the old generation stay readable until they are closed.
+        ``boundary`` is stored with it. The journal needs that value if the node crashes before the
+        journal is reset (docs/internals/raft.md). The new generation is durable on return, and an
+        earlier crash leaves the old one intact. Views of the old generation stay readable until
+        they are closed.
+
         Raises: Corruption; FatalStop if the disk failed.
         """
         point = check_snapshot(file)
-        self.commit()  # an open transaction would outlive its environment
+        self.commit()  # An open transaction would outlive its environment.
         old, generation = self._environment, self._generation + 1
         try:
             path = make_generation(self._directory, generation)
@@ -401,38 +420,45 @@ class CatalogStore:
         with self.view() as view:
             self._state = view.state()
         self._durable_index = self._state.index
-        del old  # closed when its last view is gone
+        del old  # The environment closes with its last view.
         return point
 
     def boundary(self) -> bytes | None:
-        """What ``install_snapshot`` kept beside this generation; None if it grew from the formation record."""
+        """Return the boundary that ``install_snapshot`` stored, or None if there was no
+        snapshot.
+        """
         return read_boundary(self._path())
 
     def remove_old_generations(self) -> None:
-        """Free the disk space of replaced generations; for later than the gateways' change to the new one."""
-        current = self._generation  # this runs in a thread, perhaps beside the next install
+        """Delete replaced generations. Call this after the gateways have switched to the new
+        one.
+        """
+        current = self._generation  # This runs in a thread, possibly during the next install.
         remove_generations(self._directory, lambda other: other < current)
 
 
 def _write_failed(error: LmdbError | OSError) -> FatalStop:
-    """The stop after a failed write. A lack of memory or address space is no fault of the disk."""
+    """Return the FatalStop for a failed write. A lack of memory is not reported as a disk fault."""
     is_short = isinstance(error, LmdbMemoryError | MapFullError) or is_shortage(error)
     return FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT if is_short else EXIT_DISK)
 
 
 def check_snapshot(file: str | Path) -> CopyPoint:
-    """Where a copy stands in the log, its structure checked. Raises: Corruption, Shortage."""
+    """Check a snapshot's structure and return its log position. Raises: Corruption, Shortage."""
     return _examine(Path(file), scan=False)
 
 
 def verify_snapshot(file: str | Path) -> CopyPoint:
-    """As ``check_snapshot``, and every record and their sum checked. Long; on damaged pages LMDB may die of a
-    signal, so run it in another process than the core. Raises: Corruption, Shortage."""
+    """Like ``check_snapshot``, but also verify every record and the record sum.
+
+    This is slow, and damaged pages can crash LMDB, so do not run it in the core's process. Raises:
+    Corruption, Shortage.
+    """
     return _examine(Path(file), scan=True)
 
 
 def snapshot_members(file: str | Path) -> MemberList:
-    """The member list in force in a copy. Raises: Corruption, Shortage."""
+    """Return the member list of a snapshot. Raises: Corruption, Shortage."""
     with checked_copy(Path(file)) as environment, View(begin(environment), 0) as view:
         return view.member_list()
 
@@ -448,13 +474,13 @@ def _examine(path: Path, *, scan: bool) -> CopyPoint:
 
 
 def check_sum(view: View, path: Path, spare: Callable[[BadRow], bool] = lambda _: False) -> None:
-    """Read every record. ``spare``: as for ``View.scan_digest``. Raises: Corruption."""
+    """Verify every record and their sum. See ``scan_digest`` for ``spare``. Raises: Corruption."""
     if view.scan_digest(spare) != view.digests().record_sum:
         raise Corruption(f"{path}: records are missing or of another time")
 
 
 def check_format(view: View) -> None:
-    """Raises: MadeByNewer; Corruption, if the first rows are damaged."""
+    """Check that this build can read the catalog. Raises: MadeByNewer, Corruption."""
     version = view.format_version()
     check_version("the catalog", version, FORMAT_VERSION)
     if version != FORMAT_VERSION:
@@ -465,7 +491,7 @@ def check_format(view: View) -> None:
 
 
 def read_boundary(generation: Path) -> bytes | None:
-    """As ``CatalogStore.boundary``, of the directory of a generation. Raises: Corruption."""
+    """Read the stored boundary from a generation's directory. Raises: Corruption."""
     try:
         value = (generation / _BOUNDARY_FILE).read_bytes()
     except FileNotFoundError:

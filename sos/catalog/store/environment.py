@@ -1,10 +1,10 @@
-"""The one door to LMDB: opens environments, and owns the directory around them.
+"""The only module that imports LMDB. It opens environments and manages their directory.
 
     catalog/current            names the generation in use; replaced by rename
     catalog/<generation>/      one LMDB environment: data.mdb, lock.mdb
 
-LMDB is one writer and many readers, each a process of its own; a process opens an environment once, and never
-forks with it open.
+One process writes and many read. A process opens an environment only once, and never forks while it
+is open.
 """
 
 from __future__ import annotations
@@ -50,14 +50,15 @@ _SHORT: Final = (lmdb.ReadersFullError, lmdb.TlsFullError, lmdb.MemoryError)
 _DAMAGE: Final = (
     *(lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.PanicError, lmdb.InvalidError),
     *(lmdb.VersionMismatchError, lmdb.BadRslotError, lmdb.BadTxnError),
-    *(lmdb.CursorFullError, lmdb.PageFullError),  # LMDB's own invariants
+    *(lmdb.CursorFullError, lmdb.PageFullError),  # These report LMDB's own broken invariants.
 )
 
 
 def meaning_of(error: LmdbError) -> SosError | None:
-    """What LMDB told a reader, in our terms; None for what only a bug of ours brings about.
+    """Translate a reader's LMDB error, or return None if only a bug in SOS can cause it.
 
-    The latter stays what it is: were a key that is too long taken for damage, a client could stop the node.
+    Such errors must not count as corruption. Otherwise a client could stop the node with an
+    overlong key.
     """
     if isinstance(error, _DAMAGE):
         return Corruption(f"catalog: {error}")
@@ -69,7 +70,7 @@ def meaning_of(error: LmdbError) -> SosError | None:
 
 
 def failed_check(error: LmdbError, what: object) -> Corruption | Shortage:
-    """Why ``what`` did not pass a check whose calls no client chooses: it is damaged, unless this process lacks something."""
+    """Translate an error from a check without client input: a shortage, or else corruption."""
     is_short = _is_short(error) or isinstance(error, MapFullError)
     return (Shortage if is_short else Corruption)(f"{what}: {error}")
 
@@ -79,7 +80,7 @@ def _is_short(error: LmdbError) -> bool:
 
 
 class Cursor(Protocol):
-    """The part of LMDB's cursor that is used, without buffers: values are bytes."""
+    """The subset of LMDB's cursor that SOS uses. Values are bytes, not buffers."""
 
     def set_range(self, key: bytes, /) -> bool: ...
 
@@ -97,7 +98,7 @@ class Cursor(Protocol):
 
 
 class Transaction(Protocol):
-    """The part of LMDB's transaction that is used, without buffers: values are bytes."""
+    """The subset of LMDB's transaction that SOS uses. Values are bytes, not buffers."""
 
     def get(self, key: bytes, /) -> bytes | None: ...
 
@@ -122,33 +123,34 @@ class Transaction(Protocol):
 # A map takes address space, not memory or disk. Where address space is plentiful, the first map is
 # so large that it hardly ever grows. Elsewhere it is about twice the catalog's size.
 MAP_BYTES: Final = 1 << 40
-_PLENTIFUL_MAPS: Final = 8  # a process maps several catalogs while it installs a snapshot
-_HEADROOM_BYTES: Final = 32 * MIB  # of a small catalog
-_HEADROOM_BYTES_MIN: Final = 4 * MIB
+_PLENTIFUL_MAPS: Final = 8  # A process maps several catalogs while it installs a snapshot.
+HEADROOM_BYTES: Final = 32 * MIB  # The headroom of a small catalog.
+HEADROOM_BYTES_MIN: Final = 4 * MIB
 # LMDB 0.9's format, which ``free_pages`` reads, whatever LMDB_DEFAULT_LIB_VERSION says.
 _NEW_FILE_LIB_VERSION: Final = 0
-READERS_MAX: Final = 254  # fits 16 KiB of lock file
+READERS_MAX: Final = 254  # This many slots fit a 16 KiB lock file.
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
-_LOOK_S: Final = 0.02  # at how far a copy has grown
-INCOMING: Final = "incoming"  # beside the generations: a copy on its way from another member
-COMPACTED_FILE: Final = "compacted.mdb"  # and one that is to replace the catalog it was made of
+_LOOK_S: Final = 0.02  # The interval for polling the size of a snapshot copy.
+INCOMING: Final = "incoming"  # Holds a snapshot that is being downloaded from another member.
+COMPACTED_FILE: Final = "compacted.mdb"  # A compacted copy that will replace its source.
 DATA_FILE: Final = "data.mdb"
 POINTER: Final = "current"
 
 
 # --- environments ---------------------------------------------------------------------------------
 def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
-    """The environment of a generation, for the one process that writes it.
+    """Open a generation's environment for its single writer.
 
-    ``metasync=False``: a commit syncs its data pages, and its meta page becomes durable with the next commit. A
-    power cut may take back the last transaction, never tear one; the journal is replayed over it.
+    With ``metasync=False``, a commit syncs its data pages, and its meta page becomes durable with
+    the next commit. A power loss can undo the last transaction but cannot tear it, and the journal
+    then replays it.
 
-    The file is written, not mapped for writing: where a page finds no room the commit fails, and nobody dies of
-    SIGBUS.
+    The file is written with system calls instead of a writable map, so a full disk fails the commit
+    instead of raising SIGBUS.
 
-    ``expected_bytes``: how much a caller writes that does not grow the map.
-    Raises: LmdbError, Corruption, DiskFull, OSError.
+    ``expected_bytes`` is how much the caller will write without growing the map. Raises: LmdbError,
+    Corruption, DiskFull, OSError.
     """
     with telling_full(directory):
         _prepare_lock_file(directory)
@@ -164,9 +166,9 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
             max_readers=READERS_MAX,
             max_spare_txns=_SPARE_TRANSACTIONS,
         )
-    except lmdb.DiskError as error:  # a full disk is no damage
+    except lmdb.DiskError as error:  # A full disk is not corruption.
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
-    except LmdbError as error:  # nor is a shortage, or a file that this process may not write
+    except LmdbError as error:  # Neither is a shortage or a permission error.
         _check_last_page(error, directory / DATA_FILE)
         _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
         raise
@@ -175,16 +177,17 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
 
 
 def _raise_numbered(error: LmdbError, path: Path, *numbers: int) -> None:
-    """Raises: OSError, if ``error`` is one of ``numbers``; the binding keeps only their words."""
+    """Raise OSError if ``error`` is one of ``numbers``. The binding keeps only the error's text."""
     for number in numbers:
         if os.strerror(number) in str(error):
             raise OSError(number, str(error), str(path)) from error
 
 
 def _check_last_page(error: LmdbError, file: Path) -> None:
-    """LMDB maps as many pages as a meta page names; with a high bit flipped there, it seems to lack memory.
+    """Reject an implausible last-page number. Raises: Corruption, OSError.
 
-    Raises: Corruption, OSError.
+    LMDB maps as many pages as a meta page names, so a flipped high bit would look like a lack of
+    memory.
     """
     if isinstance(error, lmdb.MemoryError) and file.exists():
         last_page, page_bytes = highest_page(file)
@@ -193,7 +196,7 @@ def _check_last_page(error: LmdbError, file: Path) -> None:
 
 
 def open_reader(directory: Path) -> Environment:
-    """The environment of a generation, read-only, next to a writer in another process.
+    """Open a generation's environment read-only, while another process writes it.
 
     Raises: LmdbError, OSError.
     """
@@ -208,9 +211,9 @@ def open_reader(directory: Path) -> Environment:
 
 
 def open_copy(file: Path) -> Environment:
-    """A copy that no process writes, as a single file. Raises: LmdbError, Corruption, OSError."""
+    """Open a snapshot file that no process writes. Raises: LmdbError, Corruption, OSError."""
     try:
-        # LMDB raises the size to that of the pages in use, and a copy does not grow.
+        # LMDB raises the map size to cover the pages in use, and a snapshot does not grow.
         return lmdb.open(
             str(file), subdir=False, map_size=MIB, readonly=True, create=False, lock=False
         )
@@ -223,7 +226,10 @@ def open_copy(file: Path) -> Environment:
 
 @contextmanager
 def checked_copy(file: Path) -> Iterator[Environment]:
-    """The same, to be checked: it has all its pages, and LMDB's errors are told apart. Raises: Corruption, Shortage, OSError."""
+    """Open a snapshot file, check its length and translate LMDB's errors.
+
+    Raises: Corruption, Shortage, OSError.
+    """
     try:
         with closing(open_copy(file)) as environment:
             check_length(environment, file)
@@ -233,7 +239,10 @@ def checked_copy(file: Path) -> Iterator[Environment]:
 
 
 def copy_environment(environment: Environment, file: Path) -> None:
-    """A consistent, compacted copy in a new durable file. Raises: FileExistsError, LmdbError, OSError."""
+    """Write a consistent, compacted copy to a new durable file.
+
+    Raises: FileExistsError, LmdbError, OSError.
+    """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     descriptor = os.open(file, flags, 0o600)
     try:
@@ -254,14 +263,14 @@ def copy_environment(environment: Environment, file: Path) -> None:
 
 
 def used_bytes(environment: Environment) -> int:
-    """All pages that were ever used, free ones included; the file may be longer, see ``GrowthRoom``."""
+    """Return the size of all pages ever used, including free ones. ``GrowthRoom`` adds more."""
     pages: int = environment.info()["last_pgno"] + 1
     page_bytes: int = environment.stat()["psize"]
     return pages * page_bytes
 
 
 def live_bytes(environment: Environment) -> int:
-    """The pages that hold rows: about what a compacted copy takes."""
+    """Return the size of the pages that hold rows, which approximates a compacted copy."""
     stat = environment.stat()
     pages: int = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
     page_bytes: int = stat["psize"]
@@ -269,14 +278,14 @@ def live_bytes(environment: Environment) -> int:
 
 
 def check_length(environment: Environment, file: Path) -> None:
-    """Raises: Corruption if the file ends before a page in use, where reading would be SIGBUS."""
+    """Raise Corruption if the file ends before a page in use, whose read would raise SIGBUS."""
     needed = used_bytes(environment)
     if file.stat().st_size < needed and not lacks_only_free_pages(file):
         raise Corruption(f"{file} has {file.stat().st_size} bytes of {needed}")
 
 
 class GrowthRoom:
-    """Blocks behind the last page: a foreign process that fills the disk under a commit does not fail it."""
+    """Preallocates blocks after the last page, so a commit succeeds even if the disk fills up."""
 
     def __init__(self, environment: Environment, file: Path) -> None:
         self._environment = environment
@@ -284,7 +293,7 @@ class GrowthRoom:
         self._kept_to = 0
 
     def keep(self, ahead_bytes: int) -> bool:
-        """Have ``ahead_bytes`` for the pages of the next transaction. False: there is no space for them now.
+        """Reserve ``ahead_bytes`` for the next transaction. Return False if there is no space.
 
         Raises: OSError.
         """
@@ -306,7 +315,7 @@ class GrowthRoom:
 
 
 def _prepare_lock_file(directory: Path) -> None:
-    """Preallocate the file that readers and writer share: on a full disk its mapping would be SIGBUS."""
+    """Preallocate the shared lock file. On a full disk, its mapping would raise SIGBUS."""
     descriptor = os.open(directory / "lock.mdb", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         preallocate(descriptor, 0, _LOCK_FILE_BYTES)
@@ -315,7 +324,7 @@ def _prepare_lock_file(directory: Path) -> None:
 
 
 def begin(environment: Environment, *, write: bool = False) -> Transaction:
-    """A transaction; a writing one must end in the thread that began it. Raises: LmdbError."""
+    """Begin a transaction. A write transaction must end in the same thread. Raises: LmdbError."""
     return cast(Transaction, environment.begin(write=write))
 
 
@@ -333,14 +342,14 @@ def map_bytes(environment: Environment) -> int:
 
 
 def _first_map_bytes(needed_bytes: int) -> int:
-    """Raises: LmdbMemoryError, OSError."""
+    """Choose the initial map size. Raises: LmdbMemoryError, OSError."""
     if needed_bytes <= MAP_BYTES // 2 and can_map(_PLENTIFUL_MAPS * MAP_BYTES):
         return MAP_BYTES
     return _fitting_map_bytes(needed_bytes)
 
 
 def _file_bytes(file: Path) -> int:
-    """0 if the file does not exist. Raises: OSError."""
+    """Return the file's size, or 0 if it does not exist. Raises: OSError."""
     try:
         return file.stat().st_size
     except FileNotFoundError:
@@ -349,13 +358,13 @@ def _file_bytes(file: Path) -> int:
 
 def _fitting_map_bytes(needed_bytes: int, *, replaced_bytes: int = 0) -> int:
     """Twice ``needed_bytes``, or less if that does not fit. Raises: LmdbMemoryError, OSError."""
-    headroom_bytes = max(needed_bytes, _HEADROOM_BYTES)
+    headroom_bytes = max(needed_bytes, HEADROOM_BYTES)
     while True:
         size_bytes = (needed_bytes + headroom_bytes) // MIB * MIB
         if can_map(size_bytes, replaced_bytes=replaced_bytes):
             return size_bytes
         headroom_bytes //= 2
-        if headroom_bytes < _HEADROOM_BYTES_MIN:
+        if headroom_bytes < HEADROOM_BYTES_MIN:
             raise lmdb.MemoryError(describe_exhaustion(size_bytes))
 
 
@@ -400,7 +409,7 @@ class MapResizer:
         Raises: MapLost.
         """
         used, old_bytes = used_bytes(environment), map_bytes(environment)
-        size_bytes = (used + max(used, _HEADROOM_BYTES)) // MIB * MIB
+        size_bytes = (used + max(used, HEADROOM_BYTES)) // MIB * MIB
         if 2 * (old_bytes - used) >= size_bytes - used:
             return
         # Without a descriptor to measure the address space, a later call tries again.
@@ -438,12 +447,12 @@ def generation_directory(directory: Path, generation: int) -> Path:
 
 
 def has_pointer(directory: Path) -> bool:
-    """Whether a catalog was made there, sound or not. Raises: OSError, of a shortage."""
+    """Return whether a catalog exists, even a damaged one. Raises: OSError for a shortage."""
     return name_exists(directory / POINTER)
 
 
 def read_pointer(directory: Path) -> int:
-    """The generation in use. Raises: FileNotFoundError, Corruption."""
+    """Return the current generation. Raises: FileNotFoundError, Corruption."""
     text = (directory / POINTER).read_bytes()
     if not text.endswith(b"\n") or not text[:-1].isdigit():
         raise Corruption(f"{directory / POINTER} does not name a generation")
@@ -451,7 +460,7 @@ def read_pointer(directory: Path) -> int:
 
 
 def write_pointer(directory: Path, generation: int) -> None:
-    """Make ``generation`` the one in use; when this returns it stays so after a power cut."""
+    """Durably make ``generation`` the current one."""
     temporary = directory / f"{POINTER}.tmp"
     with telling_full(temporary):
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
@@ -467,7 +476,7 @@ def write_pointer(directory: Path, generation: int) -> None:
 
 
 def make_generation(directory: Path, generation: int) -> Path:
-    """An empty directory for ``generation``; what a crashed attempt left there goes."""
+    """Create an empty directory for ``generation``, removing what a crashed attempt left."""
     path = generation_directory(directory, generation)
     if path.exists():
         shutil.rmtree(path)
@@ -477,7 +486,7 @@ def make_generation(directory: Path, generation: int) -> Path:
 
 
 def remove_generations(directory: Path, is_unused: Callable[[int], bool]) -> None:
-    """Readers that still map a removed file keep it until they close."""
+    """Delete other generations. A reader that still maps a file keeps it until it closes."""
     for path in directory.iterdir():
         if path.name.isdigit() and is_unused(int(path.name)):
             shutil.rmtree(path)

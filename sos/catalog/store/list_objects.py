@@ -1,6 +1,7 @@
-"""Listing keys: one walk over sorted rows that seeks past each common prefix.
+"""Lists keys with one scan over sorted rows that seeks past each common prefix.
 
-The cost follows what is returned, not what is skipped (s3.md 6.1). Works on any transaction with sorted cursors.
+The cost is proportional to the entries returned, not to the keys skipped. Any transaction with
+sorted cursors works.
 """
 
 from __future__ import annotations
@@ -14,20 +15,24 @@ from sos.catalog.schema.results import KeyPage
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.seek import rows_of
 
-_MARKERS_MAX: Final = 5_000  # stepped over by one page: 8 ms of the loop of a gateway
+# The delete markers that one page may skip, which block the event loop for 8 ms.
+MARKERS_MAX: Final = 5_000
 
 
 def rows_from(
     transaction: Transaction, bucket_id: int, target: bytes, tree: Tree = OBJECTS
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """(S3 key, database key, value) of every row of ``tree`` whose key is not less than ``target``, in byte order."""
+    """Yield (S3 key, database key, value) for the rows of ``tree`` from ``target`` on, in order."""
     return _walk(transaction, tree, bucket_id, root_node(bucket_id, tree), b"", target)
 
 
 def rows_under(
     transaction: Transaction, bucket_id: int, prefix: bytes, target: bytes, tree: Tree = OBJECTS
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """The same while keys begin with ``prefix``. Raises: Corruption: a damaged key must not end a listing."""
+    """Like ``rows_from``, but stop at the first key without ``prefix``.
+
+    Raises: Corruption, so that a damaged key cannot end a listing silently.
+    """
     for row in rows_from(transaction, bucket_id, target, tree):
         if not row[0].startswith(prefix):
             unseal(row[1], row[2])
@@ -36,7 +41,10 @@ def rows_under(
 
 
 def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: bytes) -> bytes | None:
-    """The one that holds the key of ``row``, if any does; ``delimiter`` is not empty. Raises: Corruption."""
+    """Return the common prefix of the row's key, if any. ``delimiter`` must not be empty.
+
+    Raises: Corruption.
+    """
     key, row_key, value = row
     end = key.find(delimiter, len(prefix))
     if end < 0:
@@ -48,7 +56,9 @@ def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: byt
 def _walk(
     transaction: Transaction, tree: Tree, bucket_id: int, node: bytes, lead: bytes, rest: bytes
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """The rows of one node and, depth first, of those it points to; ``lead`` is the key up to this node."""
+    """Yield the rows of a node and its children, depth first. ``lead`` is the key up to this
+    node.
+    """
     node_bytes = len(node)
     for row_key, value in rows_of(transaction, node, seek_key(node, rest)):
         piece = row_key[node_bytes:]
@@ -79,11 +89,12 @@ def list_keys(
     is_inside: bool = False,
     ends_inside: bool = False,
 ) -> KeyPage:
-    """The first ``limit`` entries greater than ``after``: keys, and common prefixes in place of what they hold.
+    """Return the first ``limit`` keys and common prefixes after ``after``.
 
-    Keys whose current version is a delete marker do not count, for a common prefix neither. ``is_inside``: the page
-    before ended early at ``after``. ``ends_inside``: this one may do so within a common prefix; who cannot say so to the
-    next page has to know whether there is a key in it.
+    A key whose current version is a delete marker is ignored, also for common prefixes.
+    ``is_inside`` means that the previous page ended early at ``after``. ``ends_inside`` allows this
+    page to end early within a common prefix. A caller that cannot pass that on to the next page
+    leaves it False, and the scan continues until it knows whether the prefix holds a key.
     """
     found: list[tuple[bytes, bytes, bytes]] = []
     common_prefixes: list[str] = []
@@ -94,7 +105,7 @@ def list_keys(
     last: bytes | None = None
     truncated = ends_early = False
     left = limit
-    markers_left = _MARKERS_MAX
+    markers_left = MARKERS_MAX
     while target is not None:
         rows = rows_under(transaction, bucket_id, start, target)
         target = None
@@ -128,7 +139,9 @@ def list_keys(
 
 
 def first_target(prefix: bytes, delimiter: bytes, after: bytes) -> bytes | None:
-    """Where the walk starts: past ``after``, and past its whole group when a common prefix holds it."""
+    """Return where the scan starts: after ``after``, or after the common prefix that contains
+    it.
+    """
     if not after or after < prefix:
         return prefix
     if delimiter and after.startswith(prefix):

@@ -1,4 +1,4 @@
-"""Listing multipart uploads in progress: by key in byte order, then by creation (s3.md 6.6)."""
+"""Lists multipart uploads in progress, by key in byte order and then by creation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def list_uploads(
     after_upload: UploadId | None,
     limit: int,
 ) -> UploadPage:
-    """The first ``limit`` entries behind a position: uploads, and common prefixes in place of what they hold."""
+    """Return the first ``limit`` uploads and common prefixes after a position."""
     page = _Page(limit)
     start, cut, after = prefix.encode(), delimiter.encode(), after_key.encode()
     target: bytes | None = max(start, after)
@@ -47,14 +47,14 @@ def list_uploads(
 
 
 class _Page:
-    """Takes entries until it is full; one more shows that it is truncated."""
+    """Collects entries up to the limit. One further entry marks the page as truncated."""
 
     def __init__(self, limit: int) -> None:
         self._left = limit
         self._uploads: list[UploadRecord] = []
         self._prefixes: list[str] = []
         self._last: tuple[str, UploadId | None] = ("", None)
-        self.truncated = limit <= 0  # nothing is looked for then
+        self.truncated = limit <= 0  # With a limit of 0, no rows are read.
 
     def add(self, record: UploadRecord) -> None:
         if self._take((record.key, record.upload)):

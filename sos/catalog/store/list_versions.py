@@ -1,6 +1,6 @@
-"""Listing versions: keys as in a listing of objects, and below each key its versions, the newest first (s3.md 6.5).
+"""Lists object versions, by key in byte order and then newest first.
 
-Most keys have no noncurrent version: the page of their current ones is read as a listing of objects reads it.
+Most keys have no noncurrent version, so current versions are read in bulk as in an object listing.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def list_versions(
     after: VersionPosition | None,
     limit: int,
 ) -> VersionPage:
-    """The first ``limit`` versions and common prefixes behind ``after``."""
+    """Return the first ``limit`` versions and common prefixes after ``after``."""
     page = _Page(limit)
     start, cut = prefix.encode(), delimiter.encode()
     if limit > 0 and after is not None and after.version is not None:
@@ -74,7 +74,7 @@ def _add_block(transaction: Transaction, bucket_id: int, block: list[_Row], page
 def _add_older(
     transaction: Transaction, bucket_id: int, key: bytes, below: int, page: _Page
 ) -> None:
-    """The noncurrent versions with orders below ``below``."""
+    """Add the noncurrent versions whose order is below ``below``."""
     rows = [
         (key, *row)
         for row in islice(_older_rows(transaction, bucket_id, key, below), page.room() + 1)
@@ -93,7 +93,7 @@ def _older_rows(
 def _rest_of_key(
     transaction: Transaction, bucket_id: int, after: VersionPosition, page: _Page
 ) -> None:
-    """What the key of the position has behind it."""
+    """Add the remaining versions of the position's own key."""
     key = after.key.encode()
     row_key = keys.object_key(bucket_id, key)
     value = transaction.get(row_key)
@@ -101,7 +101,7 @@ def _rest_of_key(
         return
     current = decode_object(row_key, value)
     order = after.version or after.order
-    if not order:  # a null version: where it is, if it still is
+    if not order:  # Look up the null version, if it still exists.
         order = current.order if current.is_null else current.null_order
     if not order:
         return
@@ -112,14 +112,14 @@ def _rest_of_key(
 
 
 class _Page:
-    """Takes entries until it is full; one more shows that it is truncated."""
+    """Collects entries up to the limit. One further entry marks the page as truncated."""
 
     def __init__(self, limit: int) -> None:
         self._left = max(limit, 0)
         self._versions: list[ListedObject] = []
         self._is_latest: list[bool] = []
         self._prefixes: list[str] = []
-        self._last_prefix: str | None = None  # if the last entry is one
+        self._last_prefix: str | None = None  # Set if the last entry is a common prefix.
         self._is_truncated = False
         self._wants_nothing = limit <= 0
 
@@ -127,7 +127,7 @@ class _Page:
         return self._left
 
     def is_full(self) -> bool:
-        """Whether it is known that more follow, or nothing was asked for."""
+        """Whether the page is known to be truncated, or the limit is 0."""
         return self._is_truncated or self._wants_nothing
 
     def add(self, entry: ListedObject, *, is_latest: bool) -> None:
@@ -137,7 +137,7 @@ class _Page:
             self._last_prefix = None
 
     def add_latest(self, entries: list[ListedObject]) -> None:
-        """Current versions without older ones, many at once: nearly all keys of nearly all buckets."""
+        """Add many current versions that have no noncurrent ones, which is the usual case."""
         room = self._left
         if len(entries) > room:
             self._is_truncated = True
@@ -170,7 +170,7 @@ class _Page:
         )
 
     def _position(self) -> VersionPosition | None:
-        """Of the last entry."""
+        """Return the position of the last entry."""
         if self._last_prefix is not None:
             return VersionPosition(key=self._last_prefix)
         if not self._versions:

@@ -1,4 +1,4 @@
-"""A gateway's read-only access to its own node's catalog, next to the core that writes it."""
+"""A gateway's read-only access to its node's catalog, while the core writes it."""
 
 from __future__ import annotations
 
@@ -30,21 +30,22 @@ _REOPENS_MAX = 10
 
 
 class ViewBehind(SosError):
-    """This node's catalog does not hold what was asked for yet: wait, take another view."""
+    """This node has not applied the requested index yet. Wait, and then open another view."""
 
 
 class CatalogReader:
-    """Opens views of the generation that ``current`` names. One per process; not fork-safe.
+    """Opens views of the current generation. Use one reader per process, and do not fork.
 
-    A reader that stays in a replaced environment would see its old state for ever (measured), so a view that is
-    older than the barrier's answer makes it read the pointer again.
+    A replaced environment keeps showing its old state. The reader therefore rereads the ``current``
+    pointer whenever a view is older than the read barrier requires.
     """
 
     def __init__(self, directory: str | Path) -> None:
         self._directory = Path(directory)
         self._resizer = MapResizer()
         self._logged_shortage = ""
-        self._is_closed = False  # by a lack of address space; the next view reopens
+        # Set when address space runs out. The next view reopens the environment.
+        self._is_closed = False
         self._generation, self._environment = self._open_current()
         self._has_small_map = map_bytes(self._environment) < MAP_BYTES
 
@@ -54,9 +55,10 @@ class CatalogReader:
         return self._generation
 
     def view(self, index: int = 0, generation: int = 0) -> View:
-        """A view with applied index at least ``index``, or of a newer generation than ``generation``.
+        """Return a view that includes ``index``, or that is of a newer generation than
+        ``generation``.
 
-        Raises: ViewBehind; Corruption; Unavailable: no slot for another reader, no descriptor or no memory.
+        Raises: ViewBehind; Corruption; Unavailable if reader slots, descriptors or memory run out.
         """
         view = self._begin()
         if self._generation >= generation and view.applied_index >= index:
@@ -64,14 +66,17 @@ class CatalogReader:
         view.close()
         if self.refresh():
             view = self._begin()
-            # A snapshot that was installed after the barrier holds all that was applied before it.
+            # A snapshot that was installed after the barrier includes everything applied before it.
             if self._generation > generation > 0 or view.applied_index >= index:
                 return view
             view.close()
         raise ViewBehind(f"index {index} is not applied yet")
 
     def refresh(self) -> bool:
-        """Adopt another generation if the pointer names one; whether it did. Raises: Corruption, Unavailable."""
+        """Switch to the current generation. Return whether the environment was reopened.
+
+        Raises: Corruption, Unavailable.
+        """
         with self._reporting_shortage():
             if not self._is_closed and read_pointer(self._directory) == self._generation:
                 self._resizer.grow_ahead(self._environment)
@@ -79,7 +84,7 @@ class CatalogReader:
             try:
                 self._generation, self._environment = self._open_current()
             except Shortage as error:
-                # The map of the replaced generation may be what leaves no room for the new one.
+                # The old generation's map may be taking the address space that the new one needs.
                 if self._is_closed or not self._resizer.close_if_unused(self._environment):
                     self._log_shortage(error)
                     raise
@@ -89,20 +94,21 @@ class CatalogReader:
         return True
 
     def copy_snapshot(self, file: str | Path) -> None:
-        """A consistent, compacted copy of the current generation in a new durable file.
+        """Write a consistent, compacted snapshot of the current generation to a new durable file.
 
-        Long: run it in a thread, after ``refresh`` in the thread that takes the views: an environment may be
-        opened only once in a process. Raises: FileExistsError, LmdbError, OSError.
+        This is slow, so run it in a thread. Call ``refresh`` beforehand in the thread that opens
+        views, because a process can open an environment only once. Raises: FileExistsError,
+        LmdbError, OSError.
         """
         with self._resizer.pinned():
             copy_environment(self._environment, Path(file))
 
     def live_bytes(self) -> int:
-        """What a copy takes."""
+        """Return the approximate size of a snapshot."""
         return live_bytes(self._environment)
 
     def close(self) -> None:
-        """Close the environment; open views end."""
+        """Close the environment, which ends all open views."""
         self._environment.close()
 
     def _begin(self) -> View:
@@ -114,14 +120,14 @@ class CatalogReader:
         while True:
             try:
                 return open_view(self._environment, self._generation)
-            except MapResizedError as error:  # the catalog has outgrown this process's map
+            except MapResizedError as error:  # The catalog has outgrown this process's map.
                 with self._reporting_shortage():
                     if not self._resizer.grow(self._environment):
                         raise NodeUnavailable("its catalog map must grow and is in use") from error
 
     @contextmanager
     def _reporting_shortage(self) -> Iterator[None]:
-        """Raises: Unavailable, for a lack of address space, memory or descriptors."""
+        """Convert a lack of address space, memory or descriptors to Unavailable."""
         try:
             yield
         except LmdbMemoryError as error:
@@ -136,13 +142,13 @@ class CatalogReader:
             raise shortage from error
 
     def _log_shortage(self, error: Exception) -> None:
-        """Log a cause once, although every request meets it."""
+        """Log each cause once, although it affects every request."""
         if str(error) != self._logged_shortage:
             self._logged_shortage = str(error)
             log.error("catalog.map.failed", reason=str(error))
 
     def _open_current(self) -> tuple[int, Environment]:
-        """Open what the pointer names; it may be replaced, and its directory removed, in between."""
+        """Open the current generation. Retry if the core replaces and removes it meanwhile."""
         for _ in range(_REOPENS_MAX):
             generation = read_pointer(self._directory)
             try:

@@ -1,7 +1,8 @@
-"""Searches that a damaged key cannot mislead unnoticed. LMDB has no checksums: such a key sends a search to the wrong side.
+"""Searches that detect when a corrupt key has misdirected them.
 
-A misled search ends beside that key, or at the edge of the wrong branch. So "no row here" is true if the rows on both
-sides are sound and lie on the right sides (docs/decisions/0094).
+LMDB has no checksums, and a corrupt key can send a search the wrong way. Such a search ends next to
+that key or at the edge of the wrong branch. A row is therefore provably absent if both of its
+neighbours are intact and sort on the correct sides.
 """
 
 from __future__ import annotations
@@ -15,7 +16,10 @@ from sos.catalog.store.environment import Cursor, Transaction
 
 
 def seek(cursor: Cursor, start: bytes) -> bool:
-    """Put ``cursor`` on the first row from ``start`` on, which is not checked; False if there is none. Raises: Corruption."""
+    """Move ``cursor`` to the first row at or after ``start``. Return False if there is none.
+
+    That row's checksum is not verified. Raises: Corruption.
+    """
     is_found = cursor.set_range(start)
     if is_found and cursor.key() < start:
         raise _misplaced(cursor.key())
@@ -24,7 +28,7 @@ def seek(cursor: Cursor, start: bytes) -> bool:
 
 
 def check_absent(transaction: Transaction, row_key: bytes) -> None:
-    """After a lookup that found nothing. Raises: Corruption."""
+    """Verify that a row which a lookup did not find is really absent. Raises: Corruption."""
     cursor = transaction.cursor()
     is_found = cursor.set_range(row_key)
     if is_found:
@@ -36,7 +40,7 @@ def check_absent(transaction: Transaction, row_key: bytes) -> None:
 
 
 def _check_before(cursor: Cursor, row_key: bytes, *, is_found: bool) -> bool:
-    """Step back from where the search ended; whether a row is there."""
+    """Check the row before the end of the search, and return whether there is one."""
     if not (cursor.prev() if is_found else cursor.last()):
         return False
     before = cursor.key()
@@ -47,34 +51,44 @@ def _check_before(cursor: Cursor, row_key: bytes, *, is_found: bool) -> bool:
 
 
 def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
-    """The row cannot have misled the search for ``sought``. Raises: Corruption.
+    """Verify that this row did not misdirect the search for ``sought``. Raises: Corruption.
 
-    A small body that stands in its own table misleads no search in another, whatever else of it has rotted: that is left to those who can put it back.
+    A corrupt inline body that is still within its own table cannot misdirect a search in another
+    table. It is tolerated here and left to row repair.
     """
     if not is_small_body(row_key, value) or sought.startswith(INLINE):
         unseal(row_key, value)
 
 
 def is_small_body(row_key: bytes, value: bytes) -> bool:
-    """Whether both key and value of a row say so, whatever else of it has rotted."""
+    """Return whether both the key and the value mark a row as an inline body, even a corrupt
+    one.
+    """
     return row_key.startswith(INLINE) and is_inline_row(value)
 
 
 def rows_of(transaction: Transaction, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(database key, value) from ``start`` on, while keys begin with ``table``; unchecked. Raises: Corruption."""
+    """Yield the unverified (database key, value) pairs of ``table`` from ``start`` on.
+
+    Raises: Corruption.
+    """
     cursor = transaction.cursor()
-    # After a search that finds nothing, iteration would start at the first key of all: a pager without end.
+    # After a failed search, iteration would restart at the very first key, and paging would never
+    # end.
     if not seek(cursor, start):
         return
     for row_key, value in cursor.iternext(keys=True, values=True):
         if not row_key.startswith(table):
-            _check_neighbour(row_key, value, start)  # a damaged key must not end the walk
+            _check_neighbour(row_key, value, start)  # A corrupt key must not end the scan silently.
             return
         yield row_key, value
 
 
 def check_row(transaction: Transaction, row_key: bytes, value: bytes) -> None:
-    """A row that a walk has met is sound, and a lookup finds it: walks do not use the keys of branches. Raises: Corruption."""
+    """Verify a scanned row, and that a lookup finds it too. Raises: Corruption.
+
+    A scan does not use the keys in branch pages, so only the lookup checks them.
+    """
     unseal(row_key, value)
     if transaction.get(row_key) is None:
         raise _misplaced(row_key)

@@ -24,8 +24,7 @@ from sos.blob.rpc.messages import Hello, NoCommonVersion, WireError, decode_hell
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
-from sos.catalog.schema.command_codec import COMMAND_LEVELS
-from sos.catalog.schema.commands import CreateBucket, Operation, RaiseLevel
+from sos.catalog.schema.commands import COMMAND_REGISTRY, CreateBucket, Operation, RaiseLevel
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm, NodeId
 from sos.catalog.schema.records import encode_number_and_bytes, seal
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
@@ -88,12 +87,12 @@ INCARNATION = "ab" * 8
 def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
     """This process is the release after this one."""
     monkeypatch.setattr(features, "LEVEL", NEXT)
-    monkeypatch.setitem(COMMAND_LEVELS, (99, 1), NEXT)
+    monkeypatch.setitem(COMMAND_REGISTRY.levels, (99, 1), NEXT)
 
     def decode(fields: list[str]) -> CreateBucket:
         return CreateBucket(access_key=ROOT, bucket=fields[0], created_ms=1)
 
-    monkeypatch.setattr("sos.catalog.schema.command_codec._COMMANDS", {(99, 1): decode})
+    monkeypatch.setitem(COMMAND_REGISTRY.decoders, (99, 1), decode)
 
 
 # --- commands -------------------------------------------------------------------------------------
@@ -116,7 +115,7 @@ def test_every_command_has_the_level_of_its_release() -> None:
         changed = encode_command(replace(command, checksum=later))
         assert command_level(changed) == SECOND, "the first release does not know this checksum"
         assert decode_command(changed) == replace(command, checksum=later)
-    assert max(COMMAND_LEVELS.values()) <= features.LEVEL
+    assert max(COMMAND_REGISTRY.levels.values()) <= features.LEVEL
     assert command_level(NEW) == UNKNOWN
     assert command_level(pack((3, 9, *range(20)))) == UNKNOWN, "more than 15 fields"
     for garbage in (b"", b"\xc1", pack(5), pack([1]), pack(["a", 1]), b"\x9d\x03"):

@@ -24,7 +24,8 @@ from sos.catalog.schema.records import State, seal
 from sos.catalog.schema.results import UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction, begin, open_writer
-from sos.catalog.store.views import RowReader, View
+from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.views import View
 from tests.support.samples.catalog import (
     CHECKSUM,
     MD5,

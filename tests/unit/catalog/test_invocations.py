@@ -92,7 +92,7 @@ def test_expired_results_are_deleted_faster_than_new_ones_are_saved(catalog):
     assert catalog.saved(range(15)) == list(range(10, 15))
     with catalog.store.view() as view:
         assert view.scan_digest() == view.digests().record_sum
-        assert len(list(view._rows(keys.INVOCATION_EXPIRY, keys.INVOCATION_EXPIRY))) == 5
+        assert len(list(view.scan_rows(keys.INVOCATION_EXPIRY, keys.INVOCATION_EXPIRY))) == 5
 
 
 def test_revoked_key_does_not_get_its_saved_result(catalog):

@@ -42,8 +42,8 @@ def space(monkeypatch):
     """A small address space, in which the first map has 1 MiB."""
     space = AddressSpace()
     monkeypatch.setattr(environment, "can_map", space.can_map)
-    monkeypatch.setattr(environment, "_HEADROOM_BYTES", MIB)
-    monkeypatch.setattr(environment, "_HEADROOM_BYTES_MIN", MIB)
+    monkeypatch.setattr(environment, "HEADROOM_BYTES", MIB)
+    monkeypatch.setattr(environment, "HEADROOM_BYTES_MIN", MIB)
     return space
 
 
@@ -172,7 +172,7 @@ def test_reader_reopens_after_a_failed_remap(path, space, monkeypatch):
     with closing(CatalogReader(path)) as reader:
         index = write_in_another_process(path, 100)
         with monkeypatch.context() as patch:
-            patch.setattr(environment, "_HEADROOM_BYTES", 1 << 60)
+            patch.setattr(environment, "HEADROOM_BYTES", 1 << 60)
             space.size_bytes = 1 << 61  # the kernel refuses what the estimate allowed
             with pytest.raises(Unavailable, match="address space is exhausted"):
                 reader.view()

@@ -39,7 +39,7 @@ def test_pages_that_end_early_join_to_the_whole(
 ) -> None:
     """No key is missed or shown twice, and no page steps over more markers than it may; version 1 has only a key to
     say where it ended, so it looks through a common prefix to its first key."""
-    monkeypatch.setattr("sos.catalog.store.list_objects._MARKERS_MAX", 2)
+    monkeypatch.setattr("sos.catalog.store.list_objects.MARKERS_MAX", 2)
     found: list[str] = []
     after, is_inside, early = "", False, 0
     with store.view() as view:

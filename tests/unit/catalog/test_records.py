@@ -37,6 +37,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import MemberCopies
+from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (
     CHECKSUM,
@@ -288,9 +289,9 @@ CASES: dict[str, Case] = {
         KEY,
     ),
     "account": (
-        keys.account_key(account_number(ACCOUNT.account)),
-        records.encode_account(ACCOUNT),
-        records.decode_account,
+        ACCOUNTS.row_key(account_number(ACCOUNT.account)),
+        ACCOUNTS.encode(ACCOUNT),
+        ACCOUNTS.decode,
         ACCOUNT,
     ),
     "state": (keys.STATE_KEY, records.encode_state(STATE), records.decode_state, STATE),

@@ -34,6 +34,7 @@ from sos.catalog.schema.commands import Command, CreateBucket, Operation, Report
 from sos.catalog.schema.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.schema.records import decode_inline, encode_inline, seal
 from sos.catalog.schema.results import ForgottenBlob, MemberList, OwedBlob, Rejection
+from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.catalog_store import (
     CatalogStore,
     check_snapshot,
@@ -187,8 +188,8 @@ def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
 
         writer = RowWriter(begin(store._environment, write=True), state)
         with pytest.raises(AssertionError):
-            writer.perform(AddBlob(record))
-        writer.abort()
+            BlobWriter(writer).perform(AddBlob(record))
+        writer.transaction.abort()
 
 
 @needs("tmpfs")
@@ -502,7 +503,7 @@ def test_owed_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
 
 def test_old_forgotten_rows_go_with_new_ones(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The list of forgotten blobs does not grow for ever; every node drops the same rows."""
-    monkeypatch.setattr("sos.catalog.store.writer.FORGOTTEN_ENTRIES", 3)
+    monkeypatch.setattr("sos.catalog.store.blob_writer.FORGOTTEN_ENTRIES", 3)
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())

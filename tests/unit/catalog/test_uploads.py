@@ -139,7 +139,7 @@ class Catalog:
         problems: list[tuple[str, str]] = []
         with self.store.view() as view:
             assert view.scan_digest() == view.digests().record_sum
-            transaction = view._transaction
+            transaction = view.transaction
             assert audit(transaction, lambda *found: problems.append(found), lambda _: None), (
                 problems
             )

@@ -1,0 +1,83 @@
+"""Tables that map a key to one record, each declared once. Pure.
+
+A rule reads such a table with ``view.get(table, key)`` and changes it with ``PutRow`` and
+``DeleteRow``. The store and the audit need no code for it. Tables whose rows maintain counters,
+caches or indexes have their own write classes in ``sos.catalog.rules.view``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Generic, TypeVar
+
+from sos.base.errors import Corruption
+from sos.base.packing import pack
+from sos.catalog.schema import keys, upload_records
+from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
+from sos.catalog.schema.records import unseal_fields
+
+Key = TypeVar("Key")
+Record = TypeVar("Record")
+
+TABLES_BY_PREFIX: Final[dict[bytes, Table[Any, Any]]] = {}
+
+
+class Table(Generic[Key, Record]):
+    """A table's key prefix and its codecs. Creating a table registers it for the audit.
+
+    ``key`` returns the bytes that follow the prefix. ``decode`` takes the database key and the
+    stored value, and raises Corruption if the checksum does not match.
+    """
+
+    def __init__(
+        self,
+        prefix: bytes,
+        key: Callable[[Key], bytes],
+        encode: Callable[[Record], bytes],
+        decode: Callable[[bytes, bytes], Record],
+    ) -> None:
+        assert prefix not in TABLES_BY_PREFIX, "the prefix is already in use"
+        self.prefix = prefix
+        self._key = key
+        self.encode = encode
+        self.decode = decode
+        TABLES_BY_PREFIX[prefix] = self
+
+    def row_key(self, key: Key) -> bytes:
+        """Return the database key of a row."""
+        return self.prefix + self._key(key)
+
+
+def declare_table(
+    number: int, name: str, record_type: type[Record], *, tag: int, key: Callable[[Key], bytes]
+) -> Table[Key, Record]:
+    """Declare a table whose rows are ``[tag, 1, fields of record_type...]``."""
+    layout = Layout(record_type)
+    encode = layout.encoder(1, tag, 1)
+
+    def decode(row_key: bytes, value: bytes) -> Record:
+        array = unseal_fields(row_key, value, tag, len(layout.added_in))
+        try:
+            return record_type(**layout.decode(array[2:]))
+        except (ValueError, TypeError, LookupError) as error:
+            raise Corruption(f"{keys.describe(row_key)}: {error}") from error
+
+    return Table(keys.table_prefix(number, name), key, lambda record: pack(encode(record)), decode)
+
+
+# The key is the 12-digit ``account_number``, so no two accounts can have the same number.
+ACCOUNTS: Final[Table[str, AccountRecord]] = declare_table(
+    0x42, "accounts", AccountRecord, tag=73, key=str.encode
+)
+
+# These two tables have compact released encodings that cannot be derived from the record type.
+PARTS: Final[Table[tuple[UploadId, int], PartRecord]] = Table(
+    keys.PART,
+    lambda key: keys.part_key(*key)[keys.PREFIX_BYTES :],
+    upload_records.encode_part,
+    upload_records.decode_part,
+)
+MANIFESTS: Final[Table[UploadId, Manifest]] = Table(
+    keys.MANIFEST, bytes, upload_records.encode_manifest, upload_records.decode_manifest
+)

@@ -1,0 +1,223 @@
+"""Writes the rows of blobs, inline bodies and missing replicas within one transaction."""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+from sos.base.features import FOURTH
+from sos.catalog.rules import view as writes
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.model import (
+    BlobId,
+    NodeId,
+)
+from sos.catalog.store.seek import check_absent
+from sos.catalog.store.writer import Handlers, RowWriter
+
+# Forgotten blobs stay listed for this many entries. A node that was away for longer finds their
+# files with the GC sweep.
+FORGOTTEN_ENTRIES: Final = 1_000_000
+_PURGED_WITH_EACH: Final = 2  # More than one, so that the backlog of old rows shrinks.
+_PURGED_WITH_FLOOR: Final = 1000
+_DROPPED_WITH_EACH: Final = 256  # This takes about a millisecond.
+_FLOOR: Final = struct.Struct(">Q")
+
+
+class BlobWriter:
+    """Performs the writes that concern blobs and their replicas."""
+
+    def __init__(self, rows: RowWriter) -> None:
+        self._rows = rows
+        # The removed nodes whose missing-replica lists are still being deleted.
+        self._dropping = list(rows.read_row(keys.DROPPING_KEY, records.decode_nodes) or ())
+
+    def handlers(self) -> Handlers:
+        """Return the method that performs each kind of write."""
+        return {
+            writes.AddInline: self._add_inline,
+            writes.SetInlineCount: self._set_inline_count,
+            writes.RemoveInline: self._remove_inline,
+            writes.AddBlob: self._add_blob,
+            writes.ReplaceBlob: self._replace_blob,
+            writes.AddHolder: self._add_holder,
+            writes.ForgetBlob: self._forget_blob,
+            writes.AddOwed: self._add_owed,
+            writes.RemoveOwed: self._remove_owed,
+            writes.SetReportSequence: self._set_report_sequence,
+            writes.SetSweepFloor: self._set_sweep_floor,
+        }
+
+    def perform(self, write: writes.Write) -> None:
+        """Perform one write that concerns a blob."""
+        self.handlers()[type(write)](write)
+
+    def _add_inline(self, write: writes.AddInline) -> None:
+        data = write.data
+        cut = records.inline_cut(len(data)) if self._rows.feature_level >= FOURTH else len(data)
+        self._rows.add(
+            keys.inline_key(write.blob, data[cut:]), records.encode_inline(1, data[:cut])
+        )
+
+    def _set_inline_count(self, write: writes.SetInlineCount) -> None:
+        row = self._rows.inline_row(write.blob)
+        assert row is not None, "a referenced inline body is missing"
+        row_key, _ = row
+        _, data = records.decode_inline(*row)
+        cut = len(data) + keys.INLINE_KEY_BYTES - len(row_key)
+        self._rows.replace(row_key, records.encode_inline(write.reference_count, data[:cut]))
+
+    def _remove_inline(self, write: writes.RemoveInline) -> None:
+        row = self._rows.inline_row(write.blob)
+        if row is None:
+            check_absent(self._rows.transaction, keys.inline_key(write.blob))
+        else:
+            self._rows.take(row[0])
+
+    def _add_blob(self, write: writes.AddBlob) -> None:
+        record = write.record
+        row_key = keys.blob_key(record.blob)
+        # Use a verified lookup. A new row next to a corrupt key would hide that key from later
+        # checks, and the GC would delete the blobs that searches then miss.
+        before = self._rows.read_value(row_key)
+        assert before is None, "the new blob already has a row"
+        self._rows.add(row_key, records.encode_blob(record))
+        self._rows.state.blob_count += 1
+        self._rows.state.blob_bytes += record.size_bytes
+
+    def _replace_blob(self, write: writes.ReplaceBlob) -> None:
+        self._rows.replace(keys.blob_key(write.record.blob), records.encode_blob(write.record))
+
+    def _add_holder(self, write: writes.AddHolder) -> None:
+        """Add a holder to many blobs.
+
+        This builds no records and updates the counters once, because client writes on all members
+        wait while a report is applied.
+        """
+        node, owed = write.node, keys.owed_prefix(write.node)
+        settled = settled_bytes = 0
+        for blob in write.blobs:
+            row_key = keys.blob_key(blob)
+            before = self._rows.read_value(row_key)
+            if before is None or (held := records.with_holder(row_key, before, node)) is None:
+                continue
+            body, size_bytes = held
+            self._rows.overwrite(row_key, before, body)
+            if (value := self._rows.take(owed + blob)) is not None:
+                records.unseal(owed + blob, value)
+                settled += 1
+                settled_bytes += size_bytes
+        if settled and node not in self._dropping:
+            self._count_owed(node, -settled, -settled_bytes)
+
+    def _forget_blob(self, write: writes.ForgetBlob) -> None:
+        record, state = write.record, self._rows.state
+        blob = record.blob
+        self._rows.take(keys.blob_key(blob))
+        state.blob_count -= 1
+        state.blob_bytes -= record.size_bytes
+        state.forgotten_count += 1
+        forgotten = records.encode_forgotten(record.size_bytes)
+        self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
+        # An id below the GC watermark is rejected even without a tombstone.
+        if keys.first_index_of(blob) >= state.sweep_floor:
+            self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(state.index))
+        self._purge_forgotten()
+        self._purge_tombstones(_PURGED_WITH_EACH)
+
+    def _purge_forgotten(self) -> None:
+        end = keys.forgotten_key(max(0, self._rows.state.index - FORGOTTEN_ENTRIES), BlobId(b""))
+        for _ in range(_PURGED_WITH_EACH):
+            row_key = self._rows.first_key(keys.FORGOTTEN)
+            if row_key is None or row_key >= end:
+                return
+            self._rows.take(row_key)
+            self._rows.state.forgotten_count -= 1
+
+    def _purge_tombstones(self, limit: int) -> None:
+        """Delete tombstones below the GC watermark, which already rejects their ids."""
+        floor = self._rows.state.sweep_floor
+        for _ in range(limit):
+            row_key = self._rows.first_key(keys.TOMBSTONE)
+            if row_key is None or keys.first_index_of(BlobId(row_key[-16:])) >= floor:
+                return
+            self._rows.take(row_key)
+
+    def _set_sweep_floor(self, write: writes.SetSweepFloor) -> None:
+        self._rows.state.sweep_floor = write.floor_index
+        self._rows.trail.append(_FLOOR.pack(write.floor_index))
+        self._purge_tombstones(_PURGED_WITH_FLOOR)
+
+    def _add_owed(self, write: writes.AddOwed) -> None:
+        row_key = keys.owed_key(write.node, write.blob)
+        if self._rows.stored(row_key) is not None:
+            return
+        self._rows.add(row_key, records.encode_owed(write.size_bytes))
+        self._count_owed(write.node, 1, write.size_bytes)
+
+    def _remove_owed(self, write: writes.RemoveOwed) -> None:
+        row_key = keys.owed_key(write.node, write.blob)
+        value = self._rows.take(row_key)
+        if value is not None:
+            size_bytes = records.decode_owed(row_key, value)
+            if write.node not in self._dropping:
+                self._count_owed(write.node, -1, -size_bytes)
+
+    def _count_owed(self, node: NodeId, blobs: int, size_bytes: int) -> None:
+        copies = self._rows.member_copies(node)
+        assert copies is not None, "only members have missing replicas"
+        self._rows.set_copies(
+            node,
+            (
+                copies.since_index,
+                copies.report_sequence,
+                copies.blobs_owed + blobs,
+                copies.bytes_owed + size_bytes,
+            ),
+        )
+
+    def remove_member(self, node: NodeId) -> None:
+        """Delete a removed member's counters and missing replicas, incrementally if there are many.
+
+        Blob rows keep the node as a holder, because rules count only current members.
+        """
+        self._rows.drop_copies(node)
+        if not self._drop_owed(node, _DROPPED_WITH_EACH):
+            self._set_dropping([*self._dropping, node])
+
+    def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
+        """Delete up to ``limit`` missing-replica rows of ``node``. Return whether none is left."""
+        table = keys.owed_prefix(node)
+        count = 0
+        while (row_key := self._rows.first_key(table)) is not None:
+            if count == limit:
+                return False
+            self._rows.take(row_key)
+            count += 1
+        return True
+
+    def continue_dropping(self) -> None:
+        """Delete a bounded number of rows per entry. A million at once would stall every node."""
+        if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_WITH_EACH):
+            self._set_dropping(self._dropping[1:])
+
+    def finish_dropping(self, node: NodeId) -> None:
+        """Delete the rest of a node's old missing-replica list before it starts a new one."""
+        if node in self._dropping:
+            self._drop_owed(node, None)
+            self._set_dropping([other for other in self._dropping if other != node])
+
+    def _set_dropping(self, nodes: list[NodeId]) -> None:
+        self._dropping = nodes
+        if nodes:
+            self._rows.replace(keys.DROPPING_KEY, records.encode_nodes(nodes))
+        else:
+            self._rows.take(keys.DROPPING_KEY)
+
+    def _set_report_sequence(self, write: writes.SetReportSequence) -> None:
+        copies = self._rows.member_copies(write.node)
+        if copies is None:  # A learner reports replicas before it becomes a voter.
+            self._rows.set_copies(write.node, (self._rows.state.index, write.sequence, 0, 0))
+            return
+        owed = (copies.blobs_owed, copies.bytes_owed)
+        self._rows.set_copies(write.node, (copies.since_index, write.sequence, *owed))

@@ -1,0 +1,313 @@
+"""Point lookups in one LMDB transaction, shared by read views and the writer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TypeVar
+
+from sos.base.errors import Corruption
+from sos.base.features import FIRST
+from sos.base.limits import PARTS_MAX
+from sos.base.packing import PackingError
+from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    AccessKeyRecord,
+    AccountRecord,
+    BlobId,
+    BlobRecord,
+    BucketRecord,
+    BucketSetting,
+    FinishedUpload,
+    FormationRecord,
+    Manifest,
+    Member,
+    NodeId,
+    ObjectRecord,
+    PartRecord,
+    Removal,
+    RequestId,
+    UploadId,
+    UploadRecord,
+    VersionNumber,
+)
+from sos.catalog.schema.records import unseal
+from sos.catalog.schema.results import (
+    MemberCopies,
+    MemberList,
+    SavedResult,
+)
+from sos.catalog.schema.tables import ACCOUNTS, MANIFESTS, PARTS, Key, Record, Table
+from sos.catalog.store.environment import (
+    Transaction,
+)
+from sos.catalog.store.list_objects import rows_from
+from sos.catalog.store.seek import check_absent, rows_of, seek
+
+_Value = TypeVar("_Value")
+
+
+class RowReader:
+    """Point lookups in one transaction. A record with an invalid checksum raises Corruption."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self.transaction = self._transaction = transaction
+        self._get = transaction.get
+
+    def read_value(self, row_key: bytes) -> bytes | None:
+        """Return a row's unverified value, or None if it is provably absent. Raises: Corruption."""
+        value = self._get(row_key)
+        if value is None:
+            check_absent(self.transaction, row_key)
+        return value
+
+    def read_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
+        value = self.read_value(row_key)
+        return None if value is None else decode(row_key, value)
+
+    def _unchecked_row(
+        self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]
+    ) -> _Value | None:
+        """Like ``read_row``, but trust an absence. Proving it is too costly for a write's new
+        ids.
+        """
+        value = self._get(row_key)
+        return None if value is None else decode(row_key, value)
+
+    def require_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value:
+        row = self.read_row(row_key, decode)
+        if row is None:
+            raise Corruption(f"{keys.describe(row_key)}: missing")
+        return row
+
+    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+        """Return a row of a declared table."""
+        return self.read_row(table.row_key(key), table.decode)
+
+    def has_manifest(self, upload: UploadId) -> bool:
+        """Return whether an upload has a manifest, which is deleted after its last part."""
+        return self.read_value(keys.manifest_key(upload)) is not None
+
+    def scan_rows(self, table: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the (database key, value) pairs of a table, beginning at ``start``."""
+        return rows_of(self.transaction, table, start)
+
+    def bucket(self, name: str) -> BucketRecord | None:
+        """Return the bucket with this name."""
+        return self.read_row(keys.bucket_key(name), records.decode_bucket)
+
+    def object(self, bucket_id: int, key: str) -> ObjectRecord | None:
+        """Return the current version of ``key``."""
+        return self.read_row(keys.object_key(bucket_id, key.encode()), records.decode_object)
+
+    def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
+        """Return a configuration document of a bucket."""
+        return self.read_row(keys.setting_key(bucket_id, setting), records.decode_setting)
+
+    def older_version(self, bucket_id: int, key: str, order: int) -> ObjectRecord | None:
+        """Return the noncurrent version with this order."""
+        return self.read_row(
+            keys.version_key(bucket_id, key.encode(), order), records.decode_object
+        )
+
+    def older_versions(self, bucket_id: int, key: str) -> Iterator[ObjectRecord]:
+        """Yield all noncurrent versions, newest first."""
+        table = keys.version_prefix(bucket_id, key.encode())
+        for row_key, value in self.scan_rows(table, table):
+            yield records.decode_object(row_key, value)
+
+    def newer_versions(
+        self, bucket_id: int, key: str, order: int, limit: int
+    ) -> tuple[int, ObjectRecord | None]:
+        """Count the newer noncurrent versions up to ``limit``, and return the oldest of them
+        too.
+        """
+        table = keys.version_prefix(bucket_id, key.encode())
+        cursor = self.transaction.cursor()
+        if not seek(cursor, keys.version_key(bucket_id, key.encode(), order)):
+            return 0, None
+        count = 0
+        nearest: ObjectRecord | None = None
+        while count < limit and cursor.prev():
+            unseal(cursor.key(), cursor.value())
+            if not cursor.key().startswith(table):
+                break
+            if nearest is None:
+                nearest = records.decode_object(cursor.key(), cursor.value())
+            count += 1
+        return count, nearest
+
+    def version(self, bucket_id: int, key: str, version: VersionNumber) -> ObjectRecord | None:
+        """Return a current or noncurrent version by its number."""
+        current = self.object(bucket_id, key)
+        if current is None or current.version == version:
+            return current
+        order = version or current.null_order
+        return self.older_version(bucket_id, key, order) if order else None
+
+    def upload(self, upload: UploadId) -> UploadRecord | None:
+        """Return a multipart upload that is in progress."""
+        return self.read_row(keys.upload_key(upload), upload_records.decode_upload)
+
+    def finished_upload(self, upload: UploadId) -> FinishedUpload | None:
+        """Return the outcome of a finished upload, which is kept for a day."""
+        return self.read_row(
+            keys.finished_upload_key(upload), upload_records.decode_finished_upload
+        )
+
+    def uploads_of_bucket(self, bucket_id: int) -> Iterator[tuple[bytes, UploadId]]:
+        """Yield the key and id of each upload in progress, sorted by key."""
+        for key, row_key, value in rows_from(self.transaction, bucket_id, b"", keys.UPLOADS):
+            for upload in upload_records.each_upload_of(row_key, value):
+                yield key, upload
+
+    def part(self, upload: UploadId, number: int) -> PartRecord | None:
+        """Return one part of an upload or of a multipart object."""
+        return self.get(PARTS, (upload, number))
+
+    def parts(
+        self, upload: UploadId, after: int = 0, limit: int = PARTS_MAX
+    ) -> dict[int, PartRecord]:
+        """Return up to ``limit`` parts with numbers above ``after``, in order."""
+        table = keys.part_prefix(upload)
+        found: dict[int, PartRecord] = {}
+        for row_key, value in self.scan_rows(
+            table, keys.part_key(upload, min(after, PARTS_MAX) + 1)
+        ):
+            if len(found) >= limit:
+                break
+            record = upload_records.decode_part(row_key, value)
+            found[record.number] = record
+        return found
+
+    def manifest(self, upload: UploadId) -> Manifest:
+        """Return the manifest of a multipart object. Raises: Corruption if it is missing."""
+        return self.require_row(MANIFESTS.row_key(upload), MANIFESTS.decode)
+
+    def blob(self, blob: BlobId) -> BlobRecord | None:
+        """Return a referenced blob, whether it is inline or stored in files."""
+        record = self._unchecked_row(keys.blob_key(blob), records.decode_blob)
+        if record is not None:
+            return record
+        row = self.inline_row(blob)
+        if row is None:
+            check_absent(self.transaction, keys.blob_key(blob))
+            check_absent(self.transaction, keys.inline_key(blob))
+            return None
+        count, data = records.decode_inline(*row)
+        return BlobRecord(
+            blob=blob, size_bytes=len(data), crc64=b"", reference_count=count, inline=True
+        )
+
+    def blob_file(self, blob: BlobId) -> BlobRecord | None:
+        """Return a blob that is stored in files. A corrupt inline body cannot make this fail."""
+        return self.read_row(keys.blob_key(blob), records.decode_blob)
+
+    def is_taken(self, blob: BlobId) -> bool:
+        """Return whether an inline or file blob has this id. An absence is not verified."""
+        return self._get(keys.blob_key(blob)) is not None or self.inline_row(blob) is not None
+
+    def has_blob_file(self, blob: BlobId) -> bool:
+        """Return whether ``blob`` is referenced and stored in files, without decoding its row."""
+        return self.read_value(keys.blob_key(blob)) is not None
+
+    def inline_body(self, blob: BlobId) -> bytes | None:
+        """Return the bytes of an inline blob."""
+        row = self.inline_row(blob)
+        return None if row is None else records.decode_inline(*row)[1]
+
+    def inline_row(self, blob: BlobId) -> tuple[bytes, bytes] | None:
+        """Return the (database key, value) of an inline body. The key can end with the body's
+        tail.
+        """
+        start = keys.inline_key(blob)
+        cursor = self.transaction.cursor()
+        if not cursor.set_range(start):
+            return None
+        row_key = cursor.key()
+        return (row_key, cursor.value()) if row_key.startswith(start) else None
+
+    def stored(self, row_key: bytes) -> bytes | None:
+        """Return a row's unverified value. An absence is not verified either."""
+        return self._get(row_key)
+
+    def holders(self, blob: BlobId) -> tuple[NodeId, ...]:
+        """Return the nodes that hold a replica, sorted by name. Non-members are included."""
+        record = self.blob_file(blob)
+        return () if record is None else record.holders
+
+    def was_forgotten(self, blob: BlobId) -> bool:
+        """Return whether a blob was forgotten. This is known until the GC watermark passes its
+        id.
+        """
+        return self._unchecked_row(keys.tombstone_key(blob), records.decode_tombstone) is not None
+
+    def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
+        """Return the access key with this id, even if it is revoked."""
+        return self.read_row(keys.access_key_key(access_key), records.decode_access_key)
+
+    def formation(self) -> FormationRecord:
+        """Return the record that the cluster was formed with."""
+        body = self.require_row(keys.FORMATION_KEY, unseal)
+        try:
+            return decode_formation(body)
+        except PackingError as error:
+            raise Corruption(f"{keys.describe(keys.FORMATION_KEY)}: {error}") from error
+
+    def root_key(self) -> AccessKeyRecord:
+        """Return the current root key, whether or not it has been revoked."""
+        rotated = self.read_row(keys.ROOT_KEY, records.decode_root)
+        access_key = rotated or self.formation().root_access_key
+        return self.require_row(keys.access_key_key(access_key), records.decode_access_key)
+
+    def account(self, number: str) -> AccountRecord | None:
+        """Return the account with this ``account_number``. The root account has no record."""
+        return self.get(ACCOUNTS, number)
+
+    def member_list(self) -> MemberList:
+        """Return the current member list, and the index of the entry that set it."""
+        index, payload = self.require_row(keys.MEMBERS_KEY, records.decode_number_and_bytes)
+        try:
+            epoch, members = decode_member_list(payload)
+        except PackingError as error:
+            raise Corruption(f"{keys.describe(keys.MEMBERS_KEY)}: {error}") from error
+        return MemberList(index=index, members=members, epoch=epoch)
+
+    def level(self) -> int:
+        """Return the highest feature level that was ever applied (``sos.base.features``)."""
+        return self.read_row(keys.LEVEL_KEY, records.decode_level) or FIRST
+
+    def members(self) -> tuple[Member, ...]:
+        """Return the current voters."""
+        return self.member_list().members
+
+    def removals(self) -> tuple[Removal, ...]:
+        """Return the most recently removed incarnations, newest last."""
+        return self.read_row(keys.REMOVED_KEY, records.decode_removals) or ()
+
+    def member_copies(self, node: NodeId) -> MemberCopies | None:
+        """Return a node's replica counters, or None for a non-member that never reported."""
+        return self.read_row(keys.member_key(node), partial(records.decode_member, node))
+
+    def report_sequence(self, node: NodeId) -> int:
+        """Return the sequence number of the node's last accepted report, or 0."""
+        copies = self.member_copies(node)
+        return 0 if copies is None else copies.report_sequence
+
+    def invocation(self, fingerprint: bytes) -> SavedResult | None:
+        """Return the saved result of a client's call. It may have expired."""
+        row = self.read_row(keys.invocation_key(fingerprint), records.decode_number_and_bytes)
+        return None if row is None else SavedResult(decode_result(row[1]), expires_ms=row[0])
+
+    def has_invocation(self, prefix: bytes) -> bool:
+        """Return whether a result is saved under any fingerprint that starts with ``prefix``."""
+        start = keys.invocation_key(prefix)
+        return next(self.scan_rows(start, start), None) is not None
+
+    def stored_result(self, request_id: RequestId) -> bytes | None:
+        """Return the encoded result that is stored under a request id."""
+        row_key = keys.request_key(request_id)
+        value = self._get(row_key)  # As in ``_unchecked_row``, an absence is trusted.
+        return None if value is None else records.decode_number_and_bytes(row_key, value)[1]

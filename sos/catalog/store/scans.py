@@ -1,0 +1,141 @@
+"""Scans over many rows, for the scrub and integrity checks. ``View`` has them as methods."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Set
+from itertools import islice
+from typing import Final
+
+from sos.base.errors import BadRow
+from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.model import (
+    BlobId,
+    ObjectRecord,
+    UploadId,
+    VersionNumber,
+)
+from sos.catalog.schema.records import SUM_MODULUS, record_hash, unseal
+from sos.catalog.store.list_objects import rows_from
+from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.seek import check_row, seek
+
+_ID_BYTES: Final = 16
+
+
+def check_ends(reader: RowReader) -> None:
+    """Read the first row of every table. Raises: Corruption."""
+    for table in keys.TABLES:
+        start = bytes([table])
+        row = next(reader.scan_rows(start, start), None)
+        if row is not None:
+            unseal(*row)
+
+
+def objects_of(
+    reader: RowReader,
+    bucket_id: int,
+    blobs: Set[BlobId | UploadId],
+    after: tuple[str, int],
+    limit: int,
+) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
+    """Search ``limit`` versions after ``after`` for those that use one of these blobs or uploads.
+
+    Returns the matches and the (key, order) to resume from, which is None at the end. The first
+    call passes ``("", 0)``.
+    """
+    found = []
+    for number, (key, record) in enumerate(_versions_behind(reader, bucket_id, *after), 1):
+        if record.blob in blobs or record.manifest in blobs:
+            found.append((key, record.version))
+        if number == limit:
+            return found, (key, record.order)
+    return found, None
+
+
+def _versions_behind(
+    reader: RowReader, bucket_id: int, after: str, order: int
+) -> Iterator[tuple[str, ObjectRecord]]:
+    """Yield the versions after a position, sorted by key and then newest first."""
+    for key, row_key, value in rows_from(reader.transaction, bucket_id, after.encode()):
+        # Verify first: a corrupt key may not be valid UTF-8.
+        current = records.decode_object(row_key, value)
+        name = key.decode()
+        if name != after or current.order < order:
+            yield name, current
+        if current.older:
+            table = keys.version_prefix(bucket_id, key)
+            start = keys.version_key(bucket_id, key, order) + b"\x00" if name == after else table
+            for row in reader.scan_rows(table, start):
+                yield name, records.decode_object(*row)
+
+
+def uploads_with(
+    reader: RowReader, blobs: Set[BlobId], after: bytes, limit: int
+) -> tuple[set[UploadId], bytes | None]:
+    """Search ``limit`` parts after the database key ``after`` for those that use one of ``blobs``.
+
+    Returns their uploads and the key to resume from, which is None at the end.
+    """
+    found = set()
+    start = after + b"\x00" if after else keys.PART
+    for number, (row_key, value) in enumerate(reader.scan_rows(keys.PART, start), 1):
+        if upload_records.decode_part(row_key, value).blob in blobs:
+            found.add(UploadId(row_key[keys.PREFIX_BYTES : keys.PREFIX_BYTES + _ID_BYTES]))
+        if number == limit:
+            return found, row_key
+    return found, None
+
+
+def last_key_of(reader: RowReader, table: bytes) -> bytes:
+    """Return the greatest database key in or before ``table``. Raises: Corruption.
+
+    A scan stops at this key even if new rows keep arriving.
+    """
+    cursor = reader.transaction.cursor()
+    if not (cursor.prev() if seek(cursor, keys.behind(table)) else cursor.last()):
+        return b""
+    check_row(reader.transaction, cursor.key(), cursor.value())
+    return cursor.key()
+
+
+def check_rows(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | None, int]:
+    """Verify ``limit`` rows after the database key ``after``. Raises: Corruption.
+
+    Returns the key to resume from, which is None at the end, and the number of bytes read.
+    """
+    size_bytes = 0
+    start = after + b"\x00"
+    for number, (row_key, value) in enumerate(reader.scan_rows(b"", start), 1):
+        check_row(reader.transaction, row_key, value)
+        size_bytes += len(row_key) + len(value)
+        if number == limit:
+            return row_key, size_bytes
+    return None, size_bytes
+
+
+def rotten_bodies(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | None, list[BadRow]]:
+    """Verify ``limit`` inline bodies. Return the key to resume from and the corrupt rows."""
+    cursor = reader.transaction.cursor()
+    if not cursor.set_range(max(after + b"\x00", keys.INLINE)):
+        return None, []
+    rows = islice(cursor.iternext(keys=True, values=True), limit)
+    page = [row for row in rows if row[0].startswith(keys.INLINE) and row[0] > after]
+    rotten = [records.bad_row(*row) for row in page if not records.is_sealed(*row)]
+    return (page[-1][0] if page else None), rotten
+
+
+def scan_digest(reader: RowReader, spare: Callable[[BadRow], bool] = lambda _: False) -> int:
+    """Verify every row and return the recomputed record sum. Raises: Corruption.
+
+    A corrupt row is tolerated if ``spare`` returns True for it.
+    """
+    total = 0
+    for row_key, value in reader.scan_rows(b"", b"\x00"):
+        try:
+            check_row(reader.transaction, row_key, value)
+        except BadRow as bad:
+            if reader.stored(row_key) is None or not spare(bad):
+                raise
+        if row_key != keys.STATE_KEY:
+            total += record_hash(value)
+    return total % SUM_MODULUS
