@@ -1,7 +1,7 @@
-"""A rolling upgrade from the release before, and back, under load.
+"""A rolling upgrade from the previous release, and a downgrade, under load.
 
-``tests/upgrade/previous`` names the tag, and its commit, whose nodes run beside those of this tree.
-Skipped where git or that commit is not at hand (a shallow clone).
+``tests/upgrade/previous`` names the tag and commit of that release. The tests are skipped if git or
+the commit is unavailable, as in a shallow clone.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ from tests.support.cluster.releases import checkout
 
 PREVIOUS = Path(__file__).parents[1] / "upgrade" / "previous"
 PREVIOUS_VERSION = "0.1.0"
-NEXT = LEVEL + 1  # of the release after this one
-SIZES = (200, 30 * KIB)  # an inline body, a blob
-PERIOD_S = 0.08  # each write is read through three nodes while the load goes on
+NEXT = LEVEL + 1  # The level of the next release.
+SIZES = (200, 30 * KIB)  # An inline body and a blob.
+PERIOD_S = 0.08  # Each write is read through three nodes while the load continues.
 
 
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the code of the release before."""
+    """A directory with the code of the previous release."""
     if not hasattr(os, "memfd_create"):
         pytest.skip("the release before does not start on a Python without os.memfd_create")
     _, commit = PREVIOUS.read_text().split()
@@ -56,7 +56,7 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 class Load:
-    """One client that writes new objects through all nodes in turn, and tries another node when one fails."""
+    """A client that writes new objects through each node in turn, and retries on another node."""
 
     def __init__(self, nodes: list[TestNode]) -> None:
         self.acknowledged: dict[str, bytes] = {}
@@ -103,7 +103,9 @@ class Rolling:
         self._checked: set[str] = set()
 
     def replace(self, node: TestNode, program: Path) -> None:
-        """Stop, start with the other release, wait until every member is in sync; then read what was written since."""
+        """Restart a node with the other release, wait until all are in sync, and verify new
+        writes.
+        """
         cluster = self._cluster
         assert cluster.stop_node(node) == 0
         node.program = program
@@ -113,7 +115,7 @@ class Rolling:
         self.check_new()
 
     def wait_versions(self) -> None:
-        """Every member is in sync, and every node's status tells the versions that run."""
+        """Wait until every member is in sync and every status shows the running versions."""
         expected = {node.name: _version(node) for node in self._cluster.nodes}
 
         def is_told() -> bool:
@@ -133,7 +135,7 @@ class Rolling:
         self._cluster.wait(is_told, f"in sync, with versions {expected}")
 
     def check_new(self) -> None:
-        """P1: what was acknowledged since the last look, through every node."""
+        """P1: verify the writes acknowledged since the last check, through every node."""
         acknowledged = dict(self._load.acknowledged)
         check_all(
             self._cluster, {k: body for k, body in acknowledged.items() if k not in self._checked}
@@ -151,7 +153,7 @@ def _chain(node: TestNode) -> bytes:
 
 
 def _use_both_releases(cluster: Cluster) -> None:
-    """More than the load does, while the first node is of this release and the others are not."""
+    """Exercise more operations while only the first node runs this release."""
     new, old, _ = cluster.nodes
     for one, other in ((new, old), (old, new)):
         body = content(one.name, SIZES[1])
@@ -165,9 +167,9 @@ def _use_both_releases(cluster: Cluster) -> None:
         member_done(new, "move", old.name, f"{host}:{old.node_port}")
 
 
-@pytest.mark.timeout(300)  # six restarts, one after the other
+@pytest.mark.timeout(300)  # The test restarts nodes six times in sequence.
 def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
-    """P1, P2: three old nodes become new ones and old again, one by one; a retry hides every interruption."""
+    """P1, P2: three nodes are upgraded and downgraded one by one, and retries hide every outage."""
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
             node.program = previous
@@ -187,7 +189,8 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
         assert load.failed == []
         assert len(load.acknowledged) > 20
         check_all(cluster, load.acknowledged)
-        # Each applied other parts of the log with this release. One that differed may have healed by now.
+        # Each node applied a different part of the log with this release. A node that diverged may
+        # already have been rebuilt.
         cluster.wait(lambda: len(set(map(_chain, cluster.nodes))) == 1, "equal catalogs")
         assert not [node.name for node in cluster.nodes if (node.data / "quarantine").exists()]
 
@@ -206,7 +209,7 @@ COMMAND_REGISTRY.levels[5, 9] = {NEXT}
 
 @pytest.fixture(scope="module")
 def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with a release after this one: it encodes DeleteObject in a way that only it knows, of the next level."""
+    """A directory with a future release that encodes DeleteObject at the next level."""
     tree = tmp_path_factory.mktemp("next")
     shutil.copytree(
         REPOSITORY / "sos", tree / "sos", ignore=shutil.ignore_patterns("__pycache__", "*.pyc")
@@ -219,8 +222,10 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release: Path) -> None:
-    """What the oldest member cannot apply is refused before it is proposed (501), and works once all are upgraded;
-    from then on the older release does not start on the directory."""
+    """A command that the oldest member cannot apply gets 501 until all members are upgraded.
+
+    After that, the older release does not start on the directory.
+    """
     with Cluster(tmp_path, count=2) as cluster:
         new, old = cluster.nodes
         new.program = next_release
@@ -238,7 +243,7 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         assert b"<Code>NotImplemented</Code>" in refused.body
         assert b"Not every node" in refused.body
         assert get_settled(new, "a").status == 200
-        delete_ok(old, "b")  # the operation as it always was
+        delete_ok(old, "b")  # The old encoding still works.
 
         assert cluster.stop_node(old) == 0
         old.program = next_release
@@ -246,7 +251,7 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         cluster.wait_ready()
         delete_ok(new, "a")
         assert _levels(cluster, new) == (NEXT, {"n1": NEXT, "n2": NEXT})
-        # It has applied the command, not only its log has it.
+        # The node has applied the command, and not merely logged it.
         assert get_settled(old, "a").status == 404
 
         assert cluster.stop_node(old) == 0
@@ -268,14 +273,14 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
 
 
 def _make_newer(identity: Path) -> None:
-    """Version 9 under a right checksum."""
+    """Rewrite the file with version 9 and a valid checksum."""
     document = json.loads(identity.read_bytes().partition(b"\n")[0]) | {"version": 9}
     body = json.dumps(document, separators=(",", ":"), sort_keys=True).encode() + b"\n"
     identity.write_bytes(body + f"{zlib.crc32(body):08x}\n".encode())
 
 
 def _levels(cluster: Cluster, node: TestNode) -> tuple[int, dict[str, int]]:
-    """The level that the catalog has, and what each member applies."""
+    """Return the catalog's level and the level that each member supports."""
 
     def look() -> tuple[int, dict[str, int]] | None:
         status = node.status()
@@ -287,7 +292,7 @@ def _levels(cluster: Cluster, node: TestNode) -> tuple[int, dict[str, int]]:
 
 
 def _refusal(cluster: Cluster, node: TestNode) -> list[str]:
-    """What a start that is refused says to the person who started it."""
+    """Return the message that a refused start prints."""
     node.log_path.unlink()
     cluster.start_node(node)
     assert node.process is not None

@@ -1,4 +1,4 @@
-"""Decoding is total, and what was encoded comes back."""
+"""Decoding is total, and encoded values round-trip."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ shaped = st.builds(
 @settings(max_examples=300, deadline=None)
 @given(data=st.one_of(st.binary(max_size=60), damaged, shaped, plain_values.map(pack)))
 def test_hostile_bytes_are_a_value_or_the_declared_error(prefix: bytes, data: bytes) -> None:
-    """A damaged disk or a hostile socket never raises anything but PackingError (house style, 7)."""
+    """Bytes from a damaged disk or an untrusted socket raise only PackingError."""
     for decode in DECODERS:
         try:
             decode(prefix + data)
@@ -138,7 +138,7 @@ puts = st.builds(
 @settings(max_examples=300, deadline=None)
 @given(command=puts)
 def test_a_put_comes_back_as_it_was(command: PutObject) -> None:
-    """What the gateway proposed is what every node decides on."""
+    """Every node decodes the command that the gateway proposed."""
     data = encode_command(command)
 
     decoded = decode_command(data)

@@ -1,4 +1,4 @@
-"""Object keys of any length and bytes keep their order in the database, and pages cut any listing right."""
+"""Object keys of any length and content keep their order, and listings page correctly."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ LMDB_KEY_MAX = 511
 
 @dataclass
 class FakeCursor:
-    """A cursor over sorted rows that behaves like LMDB's, its trap included."""
+    """A cursor over sorted rows that behaves like LMDB's, even after a failed seek."""
 
     rows: list[tuple[bytes, bytes]]
     at: int = 0
@@ -72,7 +72,7 @@ class FakeCursor:
 
 @dataclass
 class FakeTransaction:
-    """Rows of one bucket made by the key functions alone, between rows of other tables."""
+    """One bucket's rows, built with only the key functions, between rows of other tables."""
 
     rows: list[tuple[bytes, bytes]]
     seeks: list[bytes]
@@ -119,7 +119,7 @@ def transaction_of(keys: set[bytes], *, last_table: bool = False) -> FakeTransac
     return FakeTransaction([(key, seal(key, rows[key])) for key in sorted(rows)], [])
 
 
-# Few letters and shared stems, so that keys meet inside each piece.
+# A small alphabet and shared stems make keys collide within each piece.
 _stems = st.sampled_from(
     [b"", b"a" * 399, b"a" * 400, b"a" * 401, b"a" * 799, b"a" * 800, b"\xff" * 400, b"\x00" * 400]
 )
@@ -146,7 +146,7 @@ raw_keys = st.one_of(
 @example(keys={b"a" * 400 + b"\x00"}, target=b"")
 @example(keys=set(), target=b"\xff" * 1024)
 def test_walk_gives_the_keys_in_byte_order(keys: set[bytes], target: bytes) -> None:
-    """A listing is in UTF-8 byte order, whatever the lengths and bytes of its keys (s3.md 2.2, 6.1)."""
+    """A listing is in UTF-8 byte order for keys of any length and content."""
     transaction = transaction_of(keys)
 
     walked = [key for key, _, _ in rows_from(transaction, BUCKET_ID, target)]
@@ -155,7 +155,7 @@ def test_walk_gives_the_keys_in_byte_order(keys: set[bytes], target: bytes) -> N
 
 
 def test_walk_beyond_the_last_row_of_the_database_is_empty() -> None:
-    """After a failed set_range LMDB iterates from the first key: a pager would never end (faults.md 7)."""
+    """After a failed set_range LMDB iterates from the first key, so paging would never end."""
     transaction = transaction_of({b"a"}, last_table=True)
 
     assert list(rows_from(transaction, BUCKET_ID, b"b")) == []
@@ -163,7 +163,7 @@ def test_walk_beyond_the_last_row_of_the_database_is_empty() -> None:
 
 @given(key=raw_keys)
 def test_database_keys_are_short_and_pointers_tell_themselves_apart(key: bytes) -> None:
-    """LMDB keys end at 511 bytes; a row of PIECE + 1 bytes in a node is a pointer and nothing else."""
+    """LMDB keys have at most 511 bytes, and only a pointer row has PIECE + 1 bytes in a node."""
     row_key, pointers = object_key(BUCKET_ID, key), pointer_keys(BUCKET_ID, key)
 
     assert len(row_key) <= LMDB_KEY_MAX
@@ -175,7 +175,7 @@ def test_database_keys_are_short_and_pointers_tell_themselves_apart(key: bytes) 
 
 @given(left=st.binary(max_size=6), right=st.binary(max_size=6))
 def test_successor_is_the_end_of_a_prefix(left: bytes, right: bytes) -> None:
-    """Seeking past a common prefix skips all of it and nothing else (s3.md 6.1)."""
+    """Seeking past a common prefix skips all of it and nothing else."""
     end = successor(left)
 
     assert right.startswith(left) == (right >= left and (end is None or right < end))
@@ -192,7 +192,7 @@ text_keys = st.one_of(
         st.sampled_from(["", "é", "\U0010ffff", "\x7f", "//"]),
     ),
     st.sampled_from([letter * length for length in LENGTHS[1:] for letter in "a/"]),
-).filter(bool)  # S3 has no empty key, and the codec refuses one
+).filter(bool)  # S3 has no empty key, and the codec rejects one.
 prefixes = st.one_of(
     st.just(""),
     text_keys,
@@ -206,7 +206,7 @@ delimiters = st.sampled_from(["", "", "/", "a", "//", "a/a", "\x00", "é", "a" *
 def reference_page(
     keys: set[str], prefix: str, delimiter: str, after: str, limit: int
 ) -> tuple[list[tuple[str, bool]], bool]:
-    """Rule 6.1 as it reads: roll up, drop what is not greater than the position, cut."""
+    """The reference listing: roll up prefixes, drop entries up to the position, and truncate."""
     entries: dict[bytes, bool] = {}
     start, cut = prefix.encode(), delimiter.encode()
     for key in sorted(text.encode() for text in keys):
@@ -251,7 +251,7 @@ def entries_of(page: KeyPage) -> list[tuple[str, bool]]:
 def test_a_page_is_rule_6_1(
     keys: set[str], prefix: str, delimiter: str, after: str, limit: int
 ) -> None:
-    """P6: A page is the first entries greater than the position, common prefixes included (s3.md 6.1)."""
+    """P6: a page is the first entries after the position, including common prefixes."""
     transaction = transaction_of({key.encode() for key in keys})
 
     page = list_keys(
@@ -274,7 +274,7 @@ def test_a_page_is_rule_6_1(
 def test_pages_joined_equal_one_listing(
     keys: set[str], prefix: str, delimiter: str, limit: int
 ) -> None:
-    """P6: Paging loses and doubles nothing, ends, and has no empty last page (s3.md 6.4)."""
+    """P6: paging terminates, loses and repeats nothing, and has no empty last page."""
     transaction = transaction_of({key.encode() for key in keys})
 
     joined: list[tuple[str, bool]] = []
@@ -294,7 +294,7 @@ def test_pages_joined_equal_one_listing(
 
 @pytest.mark.parametrize("group_keys", [10, 1000])
 def test_a_common_prefix_costs_one_seek(group_keys: int) -> None:
-    """P6: The cost follows what is returned, not what is skipped (s3.md 6.1)."""
+    """P6: the cost is proportional to the entries returned, not to the keys skipped."""
     keys = {f"{group:03}/{key}".encode() for group in range(5) for key in range(group_keys)}
     transaction = transaction_of(keys)
 
@@ -305,7 +305,7 @@ def test_a_common_prefix_costs_one_seek(group_keys: int) -> None:
 
 
 def test_a_listed_entry_shows_what_its_record_says() -> None:
-    """Size, ETag, time and checksum algorithm of a listing are those of the object (s3.md 6.2)."""
+    """A listing shows the object's size, ETag, time and checksum algorithm."""
     record = object_record()
 
     page = list_keys(

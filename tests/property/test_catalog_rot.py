@@ -1,4 +1,4 @@
-"""Rot of the catalog's file, bit by bit: LMDB has no checksums, and a damaged page of keys makes rows disappear."""
+"""Bit flips in the catalog's file. LMDB has no checksums, so a damaged key can hide rows."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ DIED = {-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT}
 
 @pytest.mark.parametrize("at", [0, keys.PREFIX_BYTES + 7], ids=["table", "id"])
 def test_a_rotten_key_does_not_end_a_walk_early(tmp_path: Path, at: int) -> None:
-    """P12: a comparison ends at the last blob; a member would count as whole without those behind that."""
+    """P12: a comparison ends at the last blob, so a member could be in sync without later ones."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket())
     with store.view() as view:
@@ -82,7 +82,7 @@ def _name(number: int) -> str:
 
 
 def _answers(catalog: Path, count: int) -> Iterator[bool]:
-    """Of each lookup and listing that finds no damage: whether it is right."""
+    """Return whether each lookup and listing that detects no corruption is correct."""
     names = [_name(number) for number in range(count)]
     folders = sorted({name[:8] for name in names})
     with closing(CatalogReader(catalog)) as reader, reader.view() as view:
@@ -101,7 +101,7 @@ def _answers(catalog: Path, count: int) -> Iterator[bool]:
 
 
 def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
-    """P7, scenario 50: while the node runs, in a leaf or in a branch. Never "no such key"; and a start finds it."""
+    """P7: a corrupt key in a leaf or branch never yields "no such key", and a start detects it."""
     count = 150
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket())
@@ -110,7 +110,7 @@ def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
     file = tmp_path / "1" / "data.mdb"
     sound = file.read_bytes()
     places = [found.start() for found in re.finditer(rb"dir-\d{3}/key-\d{3}", sound)]
-    assert len(places) > count  # the others part the leaves
+    assert len(places) > count  # The other occurrences are in branch pages.
 
     for number, place in enumerate(places):
         rotten = bytearray(sound)
@@ -118,14 +118,14 @@ def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
         file.write_bytes(rotten)
         answers = list(_answers(tmp_path, count))
         assert all(answers), place
-        if len(answers) <= count + len(range(0, count, 7)):  # one has met the damage
+        if len(answers) <= count + len(range(0, count, 7)):  # A lookup has detected the corruption.
             with pytest.raises(Corruption):
                 probe(tmp_path)
 
 
 @pytest.mark.parametrize("body", [blob_body, inline_body])
 def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body]) -> None:
-    """P13: the sweep unlinks what has no row, and a member calls it forgotten; a delete ended the core as for a bug."""
+    """P13: the GC deletes a blob that has no row, so a corrupt key must not hide the row."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(number), body(number)) for number in range(9)))
     blob = blob_id(4)
@@ -137,7 +137,7 @@ def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body])
 
 
 def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
-    """All rows are sound, and `sos recover` can keep them; but the next writes would go over some."""
+    """All rows are intact and `sos recover` can keep them, but new writes would overwrite some."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(OBJECTS)))
     run(store, log, delete(_name(4)))
@@ -146,7 +146,7 @@ def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
     sound = file.read_bytes()
     probe(tmp_path)
 
-    for place in (free_number(file), free_root(file)):  # the latter: the page's own number
+    for place in (free_number(file), free_root(file)):  # The latter is the page's own number.
         for bit in range(8):
             rotten = bytearray(sound)
             rotten[place] ^= 1 << bit
@@ -156,7 +156,7 @@ def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
 
 
 def test_a_file_may_end_before_its_last_page_where_that_is_free(tmp_path: Path) -> None:
-    """LMDB writes no page that one transaction took and freed, and a large one outgrows the room that was kept."""
+    """LMDB skips pages that one transaction allocates and frees, even beyond the reserved space."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket())
     for number in range(3):
@@ -175,7 +175,7 @@ def test_a_file_may_end_before_its_last_page_where_that_is_free(tmp_path: Path) 
 
 
 def test_pages_of_another_layout_are_not_called_damaged(tmp_path: Path) -> None:
-    """Its library makes files of LMDB 1.0 where the surroundings say so: no node would have started again."""
+    """The environment can select LMDB 1.0's format, which must not keep a node from starting."""
     with (
         lmdb.open(str(tmp_path), lib_version=1) as environment,
         environment.begin(write=True) as txn,
@@ -186,7 +186,7 @@ def test_pages_of_another_layout_are_not_called_damaged(tmp_path: Path) -> None:
 
 
 def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path) -> None:
-    """Scenario 50: no client has to ask for it."""
+    """Apply finds the corrupt key even if no client resends the request."""
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log()
     run(store, log, create_bucket())
     run(store, log, put("first"))
@@ -197,11 +197,12 @@ def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path
 def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
     tmp_path: Path,
 ) -> None:
-    """Scenario 50: nobody reads it any more, and an only member could not be made anew."""
+    """The result is never read again, and a single-node cluster could not be rebuilt."""
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
     run(store, log, create_bucket(), put("one"), put("other"))
     with store.view() as view:
-        _, (_, value), _ = view.scan_rows(keys.REQUEST, keys.REQUEST)  # no search ends beside it
+        # No search ends next to this row.
+        _, (_, value), _ = view.scan_rows(keys.REQUEST, keys.REQUEST)
     write_over(store.file, value, value[:-1] + bytes([value[-1] ^ 1]))
 
     with closing(store):
@@ -211,11 +212,11 @@ def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
             assert view.scan_digest() == view.digests().record_sum
 
 
-@pytest.mark.parametrize("buckets", range(4))  # which of two equal keys a search finds
+@pytest.mark.parametrize("buckets", range(4))  # This varies which of two equal keys a search finds.
 def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
     tmp_path: Path, buckets: int
 ) -> None:
-    """Scenario 50: ids of requests are one bit apart. No trace of the rot was left, and the next entry ended the core as for a bug."""
+    """Request ids can differ by one bit. Deleting the wrong row would erase the evidence."""
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
     run(store, log, create_bucket())
     run(store, log, put("key"), *(create_bucket(f"other-{n}") for n in range(buckets)))
@@ -229,7 +230,7 @@ def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
 
 
 def test_a_small_body_that_is_let_go_does_not_stay_for_a_rotten_key(tmp_path: Path) -> None:
-    """Scenario 50: the rule had found it; then the new body moved the search onto that key, and this member alone kept the row."""
+    """A new body redirects the search to the corrupt key. This member must not keep the row."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(3)))
     _rot_key(tmp_path, keys.inline_key(blob_id(2)), at=keys.PREFIX_BYTES + 7, bit=1)
@@ -238,7 +239,7 @@ def test_a_small_body_that_is_let_go_does_not_stay_for_a_rotten_key(tmp_path: Pa
 
 
 def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStore, Log]:
-    """Nine blobs. The key of the last has grown beyond the ids that come next."""
+    """Store nine blobs, and corrupt the last key so that it exceeds the next ids."""
     store, log = CatalogStore.create(catalog, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), body(n)) for n in range(9)))
     _rot_key(catalog, (keys.blob_key if body is blob_body else keys.inline_key)(blob_id(8)))
@@ -246,7 +247,7 @@ def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStor
 
 
 def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Path) -> None:
-    """Scenario 50: the search ended between two sound rows, and the node stayed down as for a bug."""
+    """The search ends between two intact rows, but the failure must be reported as corruption."""
     store, log = _misleading(tmp_path, inline_body)
     run(store, log, put("new", inline_body(10)))
 
@@ -254,14 +255,16 @@ def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Pa
 
 
 def test_no_new_blob_comes_between_a_search_and_a_rotten_key(tmp_path: Path) -> None:
-    """P13: the blob before it had no row then, for certain, and the sweep unlinked its file."""
+    """P13: otherwise an earlier blob would seem provably absent, and the GC would delete its
+    file.
+    """
     store, log = _misleading(tmp_path, blob_body)
 
     _ends_damaged(store, log, put("new", blob_body(10)))
 
 
 def test_a_rotten_key_does_not_end_the_dropping_of_an_owed_list(tmp_path: Path) -> None:
-    """Scenario 50: the rest of the list stayed on this member alone, and its digest differed."""
+    """Otherwise only this member would keep the rest of the list, and its digest would differ."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), put("key", blob_body(1, NODES[:2])))
     _rot_key(tmp_path, keys.owed_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
@@ -273,7 +276,7 @@ def test_a_rotten_key_does_not_end_the_dropping_of_an_owed_list(tmp_path: Path) 
 
 
 def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
-    """Scenario 50: what is replaced without having been read; the record sum counted both."""
+    """A row that is replaced without being read would otherwise count twice in the record sum."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     setting = PutBucketSetting(
         access_key=ROOT, bucket="bucket", setting=BucketSetting.CORS, document=b"rules"
@@ -287,7 +290,7 @@ def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
 
 
 def test_a_key_that_is_no_text_any_more_is_damage(tmp_path: Path) -> None:
-    """Scenario 50: it was decoded before it was checked, so a list of keys or the scrub failed as for a bug."""
+    """A key must be verified before it is decoded, or listings and the scrub would report a bug."""
     with closing(CatalogStore.create(tmp_path, formation())) as store:
         run(store, Log(), create_bucket(), put("first"), put("the-object"), put("then"))
         _rot_key(tmp_path, b"the-object", bit=0x80)
@@ -302,7 +305,7 @@ def test_a_key_that_is_no_text_any_more_is_damage(tmp_path: Path) -> None:
 
 
 def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1, bit: int = 0x40) -> None:
-    """In place: the store has the file open."""
+    """Corrupt a key in place, because the store has the file open."""
     rotten = bytearray(row_key)
     rotten[at] ^= bit
     with (catalog / "1" / "data.mdb").open("r+b") as file:
@@ -317,7 +320,7 @@ def _ends_damaged(store: CatalogStore, log: Log, command: Command) -> None:
 
 
 def test_zeroed_pages_are_damage_to_the_core_too(tmp_path: Path) -> None:
-    """Scenario 51: it looks at its catalog every second, and ended as for a bug."""
+    """The core reads its catalog every second, and must report corruption instead of a bug."""
     file = tmp_path / "1" / "data.mdb"
     with closing(CatalogStore.create(tmp_path, formation())) as store, file.open("r+b") as opened:
         os.pwrite(opened.fileno(), bytes(file.stat().st_size - 8192), 8192)
@@ -326,7 +329,7 @@ def test_zeroed_pages_are_damage_to_the_core_too(tmp_path: Path) -> None:
 
 
 def test_a_page_that_a_write_finds_damaged_is_no_error_of_the_disk(tmp_path: Path) -> None:
-    """Scenario 51: a start reads little of a large catalog, and would meet the same entry again and again."""
+    """A start reads little of a large catalog, so the node would fail at the same entry forever."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket())
     run(store, log, *(put(_name(number)) for number in range(150)))
@@ -341,7 +344,7 @@ def test_a_page_that_a_write_finds_damaged_is_no_error_of_the_disk(tmp_path: Pat
 def test_a_large_catalog_is_read_in_full_when_it_is_suspect(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 50: after its core has crashed; once."""
+    """The catalog is read in full once, after its core has crashed."""
     monkeypatch.setattr("sos.catalog.integrity.probe.SCANNED_BYTES_MAX", 0)
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(
@@ -366,7 +369,7 @@ def test_a_large_catalog_is_read_in_full_when_it_is_suspect(
 
 
 def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> None:
-    """P7, P11, scenario 50: the look at a start finds it, or every object is still there with its bytes."""
+    """P7, P11: either the startup check finds the flip, or every object is still intact."""
     store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
     run(store, log, create_bucket())
     for number in range(OBJECTS):
@@ -375,7 +378,7 @@ def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> N
     told: Counter[str] = Counter()
     position = 0
     while position < FLIPS:
-        # as at a start: LMDB may die of what it finds, and that is an answer, too
+        # As at a start, the check runs in a child process. A crash of LMDB counts as detection.
         child = subprocess.run(
             [sys.executable, "-m", "tests.property.test_catalog_rot", str(tmp_path), str(position)],
             capture_output=True,
@@ -403,7 +406,8 @@ def _answer(catalog: Path) -> str:
     try:
         with reader.view() as view:
             bucket = view.bucket("bucket")
-            # With its newest meta page damaged it is the catalog of a transaction before: the journal has the rest.
+            # If the newest meta page is damaged, the catalog is one transaction behind. The journal
+            # has the rest.
             for number in range(min(OBJECTS, view.applied_index - 2)):
                 record = bucket and view.object(bucket.bucket_id, f"key-{number:03}")
                 if not record or not record.blob or view.inline_body(record.blob) != BODY:
@@ -414,7 +418,7 @@ def _answer(catalog: Path) -> str:
 
 
 def _main(directory: Path, first: int) -> None:
-    """One word for each flip from ``first`` on."""
+    """Print one word for each flip from ``first`` on."""
     file = directory / "catalog" / "1" / "data.mdb"
     sound = (directory / "sound").read_bytes() if first else file.read_bytes()
     (directory / "sound").write_bytes(sound)

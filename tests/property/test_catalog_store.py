@@ -1,4 +1,4 @@
-"""The database against dictionaries: any history of commands, in any batches, gives the same answers and rows."""
+"""Compares the store with a dictionary model, for any command history and any batching."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
 
 
 def check_against_model(view: View, model: Model) -> None:
-    """Everything that a view tells is what the dictionaries hold."""
+    """Assert that a view agrees with the model."""
     assert [bucket.name for bucket in view.buckets()] == sorted(model.buckets)
     for name, things in model.buckets.items():
         bucket = view.bucket(name)
@@ -196,7 +196,7 @@ def logged(groups: list[list[Command]]) -> list[Entry]:
 def test_any_history_gives_the_answers_and_rows_of_the_model(
     groups: list[list[Command]], split: int
 ) -> None:
-    """Rules and store agree with dictionaries; batches change nothing; digests are equal and true (P2, P11)."""
+    """P2, P11: results and rows match the model, and digests are independent of batching."""
     groups = [[CreateBucket(access_key=ROOT, bucket="bucket", created_ms=1)], *groups]
     model = Model([*NODES[:3]], ROOT)
     expected = [

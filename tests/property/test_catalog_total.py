@@ -1,4 +1,4 @@
-"""No command can stop the cluster: whatever the codec decodes is decided and written, on any state."""
+"""No command can stop the cluster: anything that decodes can be applied to any state."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, fo
 
 WIDE = "\U0010ffff"  # four bytes of UTF-8
 numbers = st.sampled_from([0, 1, 2, 5, 1 << 32, (1 << 46) - 1, 1 << 46, (1 << 63) - 1])
-# The longest of what the codec lets through: it counts characters, the database counts bytes.
+# The longest values that the codec accepts. It counts characters, but LMDB counts bytes.
 buckets = st.sampled_from(["b", "b", "b", "c", WIDE * 100, "\x00", "/" * 100])
 keys = st.sampled_from(["a", "a", "b", "\x00", WIDE * 1024, "k" * 400, "k" * 401, "k" * 1024, WIDE])
 texts = st.sampled_from(["", "x", WIDE, "\x00", "t" * 65536])
@@ -128,7 +128,7 @@ bodies = st.one_of(
 etag_lists = st.none() | st.lists(st.sampled_from(["*", "", "e"]), max_size=2).map(tuple)
 seconds = st.none() | st.sampled_from([-(1 << 62), 0, 1 << 62])
 
-# An upload that is there (the second entry of each run begins it), and one that is not.
+# One upload that exists, created by the second entry of each run, and one that does not.
 UPLOAD = UploadId((3 << 16).to_bytes(8, "big") + b"rrrrrrrr")
 uploads = st.sampled_from([UPLOAD, UPLOAD, UPLOAD, UploadId(bytes(16))])
 versions = st.none() | st.sampled_from(
@@ -461,13 +461,13 @@ commands: st.SearchStrategy[Command] = (
         st.builds(RevokeAccessKey, access_key=access_keys),
     )
 )
-# A command of a later release is never refused: who cannot apply it stops (sos.levels).
+# Commands of later releases are excluded, because a node stops instead of rejecting them.
 encoded = commands.map(encode_command) | st.binary(max_size=20).filter(
     lambda data: command_level(data) <= LEVEL
 )
 operations = st.builds(
     Operation,
-    # Few ids: some come twice, also within one entry.
+    # There are few ids, so some repeat, even within one entry.
     request_id=st.integers(0, 40).map(lambda number: RequestId(number.to_bytes(16, "big"))),
     first_index=numbers,
     command=encoded,
@@ -485,7 +485,7 @@ def _is_command(data: bytes) -> bool:
 @settings(max_examples=150, deadline=None)
 @given(groups=st.lists(st.lists(operations, min_size=1, max_size=6), max_size=10))
 def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> None:
-    """House style 7: what raises in apply raises on every node, and again at each start. A refusal is a value."""
+    """An exception in apply would stop every node, and again at each restart."""
     first = Operation(
         request_id=RequestId(b"f" * 16),
         first_index=1,
@@ -511,7 +511,7 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
         for index, group in enumerate(groups, 2)
     ]
 
-    # Closed also after a failure: each takes address space, and shrinking makes hundreds.
+    # Close the stores even after a failure. Each takes address space, and shrinking opens hundreds.
     with (
         TemporaryDirectory() as directory,
         closing(CatalogStore.create(Path(directory) / "catalog", formation())) as store,
@@ -533,7 +533,7 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
 
 
 def test_sizes_that_no_disk_has_do_not_overflow_a_counter(tmp_path: Path) -> None:
-    """Counters have 64 bits: a command that claims more than could ever be summed is no command."""
+    """Counters have 64 bits, so the codec rejects sizes that could overflow them."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
     commands = [CreateBucket(access_key=ROOT, bucket="bucket", created_ms=1)]
     sizes = [(1 << 63) - 1] * 3

@@ -1,4 +1,4 @@
-"""Versions of keys against a model of a few lines: lists of (number, is marker, body), the newest last (s3.md 1.3, 6.5)."""
+"""Compares versioning with a small model: per key, a list of versions with the newest last."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ TIME = 5
 
 @dataclass
 class One:
-    """A version in the model; ``version`` is what its id is made from."""
+    """A version in the model. ``version`` is the number that its id encodes."""
 
     version: VersionNumber
     is_marker: bool
@@ -41,7 +41,7 @@ class One:
 
 @dataclass
 class Model:
-    """What S3's documentation says, without any cleverness."""
+    """A direct implementation of S3's documented versioning."""
 
     versioning: Versioning = Versioning.NEVER
     keys: dict[str, list[One]] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class Model:
             self.write(key, one)
 
     def delete_version(self, key: str, version: VersionNumber) -> bool:
-        """Whether it was a marker."""
+        """Delete a version and return whether it was a delete marker."""
         old = self.keys.get(key, [])
         gone = [one for one in old if one.version == version]
         old[:] = [one for one in old if one.version != version]
@@ -93,7 +93,7 @@ steps = st.lists(
 
 
 class Run:
-    """The catalog and the model, step by step."""
+    """Runs the catalog and the model in lockstep."""
 
     def __init__(self, path: Path) -> None:
         self.store = CatalogStore.create(path, formation())
@@ -106,7 +106,7 @@ class Run:
         return run(self.store, self.log, command)[0]
 
     def number(self) -> int:
-        """Of the next command: each is alone in its entry."""
+        """The number of the next command. Each command has its own entry."""
         return (self.log.index + 1) << 16
 
     def new_version(self) -> VersionNumber:
@@ -150,7 +150,7 @@ class Run:
                 self.delete_many(key, at)
 
     def delete_many(self, key: str, at: int) -> None:
-        """Versions of one key and a plain delete of it, in one command."""
+        """Delete versions of a key and the key itself in one command."""
         model = self.model
         if model.versioning is Versioning.NEVER:
             return
@@ -219,7 +219,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_versions_are_what_the_documentation_says(
     directory: Path, steps: list[tuple[str, str, int]]
 ) -> None:
-    """Every version, count, reference and page, after any history."""
+    """Versions, counters, references and pages match the model after any history."""
     number = sum(1 for _ in directory.iterdir())
     trial = Run(directory / str(number))
     for kind, key, at in steps:

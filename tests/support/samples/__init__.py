@@ -1,0 +1,1 @@
+"""Sample values and reference models that several test layers share. Start with ``catalog``."""

@@ -1,4 +1,4 @@
-"""Values of the catalog for tests: a formation record, one of each command and result, log entries."""
+"""Sample catalog values: a formation record, every command and result, and log entries."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ RICH_HEADERS = StoredHeaders(
     user=(("a", "1"), ("b", "2")),
 )
 
-# One of each command; names are those of the golden file.
+# One sample of each command, named as in the golden file.
 COMMANDS: dict[str, Command] = {
     "create_bucket": create_bucket(),
     "delete_bucket": DeleteBucket(access_key=ROOT, bucket="bucket"),
@@ -260,7 +260,7 @@ COMMANDS: dict[str, Command] = {
     "revoke_access_key": RevokeAccessKey(access_key=AccessKeyId("AKIANEW")),
 }
 
-# With what the second level added to them (``sos.base.features``).
+# Commands and fields that need feature level 2.
 SECOND_COMMANDS: dict[str, Command] = {
     "put_2": replace(
         put("tagged"), tags=(("a", "1"), ("b", "")), acl="public-read", access_epoch=9 << 16
@@ -356,7 +356,7 @@ SECOND_COMMANDS: dict[str, Command] = {
     ),
 }
 
-# What the third level brought: a gateway below it would overlook these settings.
+# Commands and fields that need feature level 3.
 THIRD_COMMANDS: dict[str, Command] = {
     "put_bucket_setting_2": PutBucketSetting(
         access_key=ROOT,
@@ -512,7 +512,7 @@ RESULTS: dict[str, Result] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry:
-    """A log entry as the catalog wants it."""
+    """A log entry with the fields that the catalog needs."""
 
     index: int
     term: int
@@ -521,7 +521,7 @@ class Entry:
 
 @dataclass(slots=True)
 class Log:
-    """Makes entries that follow each other, with fresh request ids."""
+    """Builds consecutive entries with fresh request ids."""
 
     index: int = 1
     requests: int = 0
@@ -548,14 +548,16 @@ class Log:
 
 
 def run(store: CatalogStore, log: Log, *commands: Command) -> list[Result]:
-    """Apply the commands as one entry; their results."""
+    """Apply the commands as one entry and return their results."""
     (results,) = store.apply([log.entry(*commands)])
     assert results is not None
     return [decode_result(result) for result in results]
 
 
 def with_calls(work: Callable[[], T]) -> tuple[T, int]:
-    """Its result, and how many functions it called: a measure of work that no busy machine changes."""
+    """Return the result and the number of function calls, a cost that machine load cannot
+    affect.
+    """
     with cProfile.Profile() as profile:
         result = work()
     return result, sum(entry.callcount for entry in profile.getstats())

@@ -1,6 +1,6 @@
-"""The catalog as plain dictionaries: an oracle that shares no code with rules and store, and a view for rules.
+"""A model of the catalog in plain dictionaries, which shares no code with the rules or the store.
 
-Counts are never kept here but counted, so a counter of the real catalog that drifts shows.
+The model recomputes every count, so it exposes a counter that drifts in the real catalog.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class Model:
         return {blob: file.size for blob, file in self.files.items() if node not in file.holders}
 
     def _collect(self, index: int) -> None:
-        """Forget what no object names any more."""
+        """Forget the blobs that no object references."""
         for blob in [blob for blob in self.inline if not self.references(blob)]:
             del self.inline[blob]
         for blob in [blob for blob in self.files if not self.references(blob)]:
@@ -94,7 +94,7 @@ class Model:
 
     # --- commands ---------------------------------------------------------------------------------
     def apply(self, command: Command, index: int) -> Result:
-        """What the command answers at this log index; the state changes with it."""
+        """Apply a command at this log index and return its result."""
         result = self._apply(command, index)
         self._collect(index)
         return result

@@ -1,4 +1,4 @@
-"""Members as a gateway is told of them."""
+"""Sample members, as a gateway sees them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from sos.service.peers import MemberAddresses
 
 
 def member(node: NodeId) -> MemberState:
-    """A voter within reach."""
+    """Return a reachable voter."""
     name = node.partition("@")[0]
     return MemberState(
         node=node,
@@ -26,6 +26,6 @@ def member(node: NodeId) -> MemberState:
 
 
 def addresses_of(*nodes: NodeId) -> MemberAddresses:
-    """Of a list that never changes."""
+    """Return an address lookup for a fixed member list."""
     link = SimpleNamespace(state=NodeState(members=tuple(map(member, nodes))))
     return MemberAddresses(cast(CatalogLink, link))

@@ -1,6 +1,6 @@
-"""Two releases side by side: versions of files, records, messages and handshakes, and the feature level.
+"""Mixed releases: feature levels, and the versions of files, records, messages and handshakes.
 
-The release after this one is played by a command that only it knows, of the next level.
+The next release is simulated by a command of the next level that this release does not know.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ INCARNATION = "ab" * 8
 
 @pytest.fixture
 def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This process is the release after this one."""
+    """Make this process act as the next release."""
     monkeypatch.setattr(features, "LEVEL", NEXT)
     monkeypatch.setitem(COMMAND_REGISTRY.levels, (99, 1), NEXT)
 
@@ -124,7 +124,7 @@ def test_every_command_has_the_level_of_its_release() -> None:
 
 @pytest.mark.parametrize("lowest", [1, 2, UNKNOWN - 1])
 def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> None:
-    """Refused before it is proposed, definitely; the others of the same message go on."""
+    """The rejection is definite and precedes proposing. Other commands in the message proceed."""
 
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
@@ -140,7 +140,7 @@ def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> Non
 
 @pytest.mark.usefixtures("next_release")
 def test_a_leader_that_has_not_heard_all_members_yet_refuses_nothing_for_good() -> None:
-    """The first multipart upload to a new cluster was told 501: its members had not said yet what they apply."""
+    """A new cluster must not return 501 just because members have not reported their levels yet."""
 
     async def scenario() -> None:
         raft, origin, is_early = FakeConsensus(), FakeOrigin(), True
@@ -157,7 +157,7 @@ def test_a_leader_that_has_not_heard_all_members_yet_refuses_nothing_for_good() 
 
 
 def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
-    """Decision 106: any other command would get the number of a lost one; its gateway asks again."""
+    """Any other command would reuse the number of a lost one, so its gateway must retry."""
 
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
@@ -174,7 +174,7 @@ def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
 
 @pytest.mark.usefixtures("next_release")
 def test_the_leader_waits_for_the_last_member() -> None:
-    """What the oldest member cannot apply is refused before it is proposed."""
+    """A command that the oldest member cannot apply is rejected before it is proposed."""
 
     async def scenario() -> None:
         raft, lowest = FakeConsensus(), 1
@@ -193,7 +193,7 @@ def test_the_leader_waits_for_the_last_member() -> None:
 
 
 def test_the_lowest_level_is_what_members_said_last() -> None:
-    """An old member that is away comes back as old as it was; one that never spoke is as the catalog demands."""
+    """An absent member keeps its last reported level. A silent one has the catalog's level."""
     peers = Peers(clock=ManualClock())
     assert peers.lowest_level([N1, N2], active=1) == 1
     for node, level in ((N1, 3), (N2, 2)):
@@ -208,7 +208,7 @@ def test_the_lowest_level_is_what_members_said_last() -> None:
 
 
 def test_a_gateway_is_told_for_certain() -> None:
-    """House style 6: certainly not applied, unless an earlier attempt may have been."""
+    """The command was definitely not applied, unless an earlier attempt may have been."""
 
     async def scenario() -> None:
         operations = Operations(clock=ManualClock(), session=b"s" * 8)
@@ -239,7 +239,7 @@ def _entry(log: Log, command: bytes) -> Entry:
 def test_a_catalog_keeps_its_level(
     tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Back is possible until the first command of the new level; from then on the old release does not start on it."""
+    """A downgrade works until the first command of the new level, and then fails to start."""
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
     store.apply([_entry(log, encode_command(create_bucket("old")))])
@@ -268,7 +268,7 @@ def test_a_catalog_keeps_its_level(
 
 @pytest.mark.parametrize("payload", [None, b"\x07anything"])
 def test_no_replica_steps_over_what_others_apply(tmp_path: Path, payload: bytes | None) -> None:
-    """P22: a node of the old release that gets such an entry ends, and its catalog stays at the entry before."""
+    """P22: an old node stops at such an entry, and its catalog stays at the entry before."""
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
     entry = _entry(log, NEW) if payload is None else log.payload(payload)
@@ -281,13 +281,13 @@ def test_no_replica_steps_over_what_others_apply(tmp_path: Path, payload: bytes 
 
 
 def test_a_list_of_a_newer_release_is_no_damage() -> None:
-    """A member list of a version above the own one comes from a leader that this node cannot follow."""
+    """A member list with a newer version comes from a leader that this node cannot follow."""
     with pytest.raises(MadeByNewer):
         decode_members(b"\x02" + pack((1, 3, 0, [], "more")))
 
 
 def test_a_catalog_of_a_newer_format_is_left_alone(tmp_path: Path) -> None:
-    """One line and exit code 2, never taken for damage."""
+    """The node prints one line and exits with code 2. It does not report corruption."""
     CatalogStore.create(tmp_path / "catalog", formation()).close()
     environment = open_writer(tmp_path / "catalog" / "1")
     transaction = begin(environment, write=True)
@@ -303,14 +303,14 @@ def test_a_catalog_of_a_newer_format_is_left_alone(tmp_path: Path) -> None:
 
 # --- files ----------------------------------------------------------------------------------------
 def _newer_json(data: bytes) -> bytes:
-    """The same file with version 9 and a right checksum."""
+    """Return the same file with version 9 and a valid checksum."""
     document = json.loads(data.partition(b"\n")[0]) | {"version": 9}
     body = json.dumps(document, separators=(",", ":"), sort_keys=True).encode() + b"\n"
     return body + f"{zlib.crc32(body):08x}\n".encode()
 
 
 def _newer_sector(data: bytes) -> bytes:
-    """The same bytes with version 9 behind the magic and a right CRC at the end."""
+    """Return the same bytes with version 9 after the magic and a valid CRC at the end."""
     body = data[:8] + struct.pack("<I", 9) + data[12:-4]
     return body + struct.pack("<I", zlib.crc32(body))
 
@@ -345,7 +345,7 @@ PROGRESS = Progress(commit_index=1, segment_id=1, durable_offset=512)
 def test_a_file_of_a_newer_release_is_no_damage(
     data: bytes, parse: Callable[[bytes], object]
 ) -> None:
-    """Told apart from damage by its checksum; a flipped bit in the version is damage as ever."""
+    """The checksum distinguishes a newer version from a flipped bit in the version field."""
     with pytest.raises(MadeByNewer, match=r"version 9.*use that version"):
         parse(data)
     flipped = data[:8] + bytes([data[8] ^ 1]) + data[9:]
@@ -353,7 +353,7 @@ def test_a_file_of_a_newer_release_is_no_damage(
 
 
 def test_a_directory_of_a_newer_release_is_left_alone() -> None:
-    """Neither started, nor renewed, nor quarantined; the same for the note in it."""
+    """The directory is not used, reinitialized or quarantined. The same holds for its note file."""
     disk = SimDisk()
     disk.mkdir("/n1")
     disk.fsync_directory("/")
@@ -412,14 +412,16 @@ def _newcomer(level: int = FIRST) -> Newcomer:
 
 
 def test_a_setting_of_any_length_is_not_passed_on() -> None:
-    """A domain goes to the gateways: one that fits no frame of theirs would end each core that hears it."""
+    """Domains are forwarded to gateways, and one that overflows a frame would stop the core."""
     _, fields = messages.decode_app(messages.encode_report(_report(2)))
     told = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
     assert messages.check_report([*fields, told]).settings == {"--s3-superset": "true"}
 
 
 def test_messages_of_another_release_are_understood() -> None:
-    """A rolling upgrade: fields at the end are ignored or taken for granted, unknown kinds are ignored."""
+    """In a rolling upgrade, extra fields and unknown kinds are ignored and missing fields
+    default.
+    """
     kind, fields = messages.decode_app(messages.encode_report(_report(2)))
     assert kind is AppKind.REPORT
     assert messages.check_report([*fields, "more", {}]) == _report(2)
@@ -449,7 +451,7 @@ def test_messages_of_another_release_are_understood() -> None:
 
 
 def test_a_newcomer_that_is_too_old_is_not_admitted() -> None:
-    """It could not start on what it would get; the reason names its version, and it is not even fed."""
+    """The node could not start on the catalog. The reason names its version, and it gets no log."""
     old, new = _newcomer(1), _newcomer(2)
     listed = tuple(Member(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
     situation = Situation(
@@ -497,7 +499,7 @@ def test_a_newcomer_that_is_too_old_is_not_admitted() -> None:
 def test_the_highest_common_version_of_the_node_protocol(
     highest: int, lowest: int, common: int | None
 ) -> None:
-    """A range on both sides; none in common is refused with a line that names both."""
+    """Both sides offer a range. Without an overlap, the refusal names both ranges."""
     acceptor = Handshake(dialing=False, key=b"key", nonce=b"a" * NONCE_BYTES)
     hello = bytearray(Handshake(dialing=True, key=b"key", nonce=b"d" * NONCE_BYTES).hello())
     hello[4:6] = highest, lowest
@@ -515,7 +517,7 @@ def test_the_highest_common_version_of_the_node_protocol(
 
 
 def test_a_refusal_for_a_reason_of_a_later_release_is_one() -> None:
-    """A code that this release does not know still ends the attempt in words."""
+    """An unknown refusal code still ends the attempt with a readable message."""
     dialer = Handshake(dialing=True, key=b"key", nonce=b"d" * NONCE_BYTES)
     acceptor = Handshake(dialing=False, key=b"key", nonce=b"a" * NONCE_BYTES)
     acceptor.take_hello(dialer.hello())
@@ -535,7 +537,7 @@ def _sealed(side: Handshake, body: bytes) -> bytes:
     ("versions", "is_common"), [((1,), True), ((1, 1), True), ((3, 1), True), ((3, 2), False)]
 )
 def test_the_versions_of_the_blob_port(versions: tuple[int, ...], is_common: bool) -> None:
-    """The same for the blob port; fields at the end are ignored."""
+    """The blob port negotiates in the same way, and ignores extra fields."""
     hello = Hello(nonce=b"n" * 16, cluster_id=b"c" * 16, sender=N1, receiver=N2)
     highest, *lowest = versions
     data = pack([highest, b"n" * 16, b"c" * 16, N1, N2, *lowest, *(["more"] if lowest else [])])

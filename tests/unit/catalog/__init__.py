@@ -1,0 +1,1 @@
+"""Unit tests of ``sos.catalog``. Start with ``test_rules``."""

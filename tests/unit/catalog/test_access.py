@@ -1,4 +1,4 @@
-"""Accounts, and what apply itself refuses of who may do what (decision 47)."""
+"""Accounts, and the authorization checks that apply itself makes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ KEY = AccessKeyId("TEAMKEY")
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Catalog:
-    """With a bucket of the root account, and an account with a key."""
+    """A catalog with a bucket of the root account, and a second account with a key."""
     catalog = Catalog(tmp_path / "catalog")
     assert catalog.do(CreateAccount(account=TEAM, name="team", created_ms=1)) == Done(existed=False)
     key = CreateAccessKey(access_key=KEY, secret_key="s", created_ms=1, account=TEAM)
@@ -44,7 +44,7 @@ def catalog(tmp_path: Path) -> Catalog:
 
 
 def open_bucket(catalog: Catalog, bucket: str = "bucket") -> int:
-    """Any change of who may do what; the epoch that it begins."""
+    """Change the bucket's access settings and return the new access epoch."""
     before = epoch_of(catalog, bucket)
     setting = PutBucketSetting(
         access_key=ROOT,
@@ -65,7 +65,7 @@ def epoch_of(catalog: Catalog, bucket: str = "bucket") -> int:
 
 
 def test_accounts_are_made_once(catalog: Catalog) -> None:
-    """One name, one account; a key needs one that is there."""
+    """A name maps to one account, and a key needs an existing account."""
     again = CreateAccount(account=TEAM, name="team", created_ms=2)
     assert catalog.do(again) is Rejection.ACCOUNT_EXISTS
     other = AccountId("0b" * 32)
@@ -78,7 +78,7 @@ def test_accounts_are_made_once(catalog: Catalog) -> None:
 
 
 def test_a_bucket_belongs_to_the_account_of_its_creator(catalog: Catalog) -> None:
-    """Its name is taken for all; nobody else changes it, and nobody without a key makes one."""
+    """Bucket names are global. Other accounts cannot change it, and anonymous cannot create one."""
     mine = CreateBucket(access_key=KEY, bucket="mine", created_ms=1)
     assert catalog.do(mine) == Done(existed=False)
     assert catalog.do(mine) is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
@@ -98,7 +98,7 @@ def test_a_bucket_belongs_to_the_account_of_its_creator(catalog: Catalog) -> Non
 
 
 def test_a_write_is_admitted_at_one_epoch(catalog: Catalog) -> None:
-    """What was judged before a change is refused after it, for the owner too (design 5.1)."""
+    """A write that was authorized before an access change is rejected, even for the owner."""
     epoch = open_bucket(catalog)
     for stale in (0, epoch - 1, epoch + 1):
         assert catalog.do(replace(put("k"), access_epoch=stale)) is Rejection.ACCESS_CHANGED
@@ -108,7 +108,7 @@ def test_a_write_is_admitted_at_one_epoch(catalog: Catalog) -> None:
 
 
 def test_both_ends_of_a_copy_are_admitted(catalog: Catalog) -> None:
-    """The source's bucket has an epoch of its own (scenario 83)."""
+    """The source bucket has its own access epoch."""
     catalog.do(put("a", inline_body(1)))
     catalog.do(CreateBucket(access_key=KEY, bucket="mine", created_ms=1))
     theirs = replace(copy("a", "b", bucket="mine"), access_key=KEY)
@@ -119,7 +119,7 @@ def test_both_ends_of_a_copy_are_admitted(catalog: Catalog) -> None:
 
 
 def test_whose_an_object_is(catalog: Catalog) -> None:
-    """With an ACL its writer's, without one the bucket owner's."""
+    """An object with an ACL belongs to its writer. Otherwise it belongs to the bucket's owner."""
     epoch = open_bucket(catalog)
 
     def owner(key: AccessKeyId, acl: str) -> str:
@@ -151,7 +151,9 @@ def test_whose_an_object_is(catalog: Catalog) -> None:
 
 
 def test_an_acl_replaces_the_one_that_was_seen(catalog: Catalog) -> None:
-    """It may be what allowed the request: another one meanwhile, or another object, and it is judged again."""
+    """The old ACL may have authorized the request, so a changed ACL or object forces a new
+    check.
+    """
     epoch = open_bucket(catalog)
     catalog.do(replace(put("k", access_key=KEY), access_epoch=epoch, acl="private"))
     command = PutObjectAcl(

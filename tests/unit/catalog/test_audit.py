@@ -1,4 +1,4 @@
-"""The audit of a catalog at rest finds what checksums alone do not; slices of rows, and which objects name a blob."""
+"""The audit finds what checksums miss. Scans verify rows and map blobs to their objects."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def environment_path(tmp_path: Path) -> Path:
 
 
 def _audit(path: Path, change: Callable[[Transaction], object] | None = None) -> list[str]:
-    """What is told of the catalog, with ``change`` made to it first."""
+    """Apply ``change`` to the catalog and return the audit's findings."""
     environment = open_writer(path)
     found: list[str] = []
     try:
@@ -80,7 +80,7 @@ def _audit(path: Path, change: Callable[[Transaction], object] | None = None) ->
 
 
 def test_a_sound_catalog(environment_path: Path) -> None:
-    """Every counter, sum and reference agrees with the rows, long keys and forgotten blobs included."""
+    """All counters, sums and references match the rows, with long keys and forgotten blobs too."""
     assert _audit(environment_path) == []
 
 
@@ -128,13 +128,13 @@ CHANGES: dict[str, tuple[Callable[[Transaction], object], str]] = {
 
 @pytest.mark.parametrize("name", CHANGES)
 def test_what_does_not_fit_is_named(environment_path: Path, name: str) -> None:
-    """Rows that are lost or old pass their own checksums; sums, counters and references do not."""
+    """Missing or stale rows pass their checksums, but break sums, counters and references."""
     change, expected = CHANGES[name]
     assert any(expected in line for line in _audit(environment_path, change))
 
 
 def test_rows_in_slices_and_objects_of_blobs(tmp_path: Path) -> None:
-    """Each row is checked once, whatever the size of the slices; a blob leads to all its objects, long keys too."""
+    """Each row is checked once for any page size, and a blob leads to all of its objects."""
     store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
     run(store, log, create_bucket(), put("a", blob_body(1)), put(LONG, blob_body(2)))
     run(store, log, put("z", inline_body(3)))
@@ -163,7 +163,7 @@ def test_rows_in_slices_and_objects_of_blobs(tmp_path: Path) -> None:
 
 
 def test_blobs_lead_to_older_versions_and_objects_in_parts(tmp_path: Path) -> None:
-    """What is damaged everywhere is named, however its bytes belong to a key."""
+    """A lost blob is traced to its key, also through a noncurrent version or a part."""
     store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
     enabled = SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED)
     run(store, log, create_bucket(), enabled, put("old", blob_body(1)), put("old", blob_body(2)))
@@ -212,7 +212,7 @@ def test_blobs_lead_to_older_versions_and_objects_in_parts(tmp_path: Path) -> No
 
 
 def test_a_damaged_row_ends_its_slice(environment_path: Path) -> None:
-    """The scrub of the catalog meets rot wherever it lies."""
+    """The catalog scrub finds a corrupt row at any position."""
     _audit(environment_path, CHANGES["a row is damaged"][0])
     environment = open_writer(environment_path)
     with View(begin(environment), 1) as view, pytest.raises(Corruption, match="inline_bodies"):
@@ -222,7 +222,7 @@ def test_a_damaged_row_ends_its_slice(environment_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [0, 1, 4060, 4061, 4062, 4090, 4096, 4125, 4126, 8192, 16384])
 def test_a_body_as_long_as_pages_takes_no_more_of_them(tmp_path: Path, size: int) -> None:
-    """docs/on-disk-format.md: from level 4 on. What an earlier release wrote is read, counted and removed alike."""
+    """From level 4 on, bodies are cut to whole pages. Rows from earlier releases still work."""
     store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
     data = bytes(number % 251 for number in range(size))
     run(store, log, create_bucket(), put("old", inline_body(1, data)))

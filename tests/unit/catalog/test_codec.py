@@ -1,4 +1,4 @@
-"""The bytes of the catalog: pinned, total, round trip."""
+"""The catalog's encodings match the golden bytes, round-trip, and decode totally."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))
 def test_command_bytes_are_pinned(name: str) -> None:
-    """A released version of a command is readable for ever, and written the same (house style, 7)."""
+    """Every released version of a command stays readable and is written identically."""
     data = bytes.fromhex(GOLDEN["commands"][name])
 
     assert encode_command(ALL_COMMANDS[name]) == data
@@ -62,7 +62,7 @@ def test_command_bytes_are_pinned(name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(RESULTS))
 def test_result_bytes_are_pinned(name: str) -> None:
-    """Results are remembered across versions under their request id (house style, 7)."""
+    """Stored results must stay readable across releases."""
     data = bytes.fromhex(GOLDEN["results"][name])
 
     assert encode_result(RESULTS[name]) == data
@@ -70,7 +70,7 @@ def test_result_bytes_are_pinned(name: str) -> None:
 
 
 def test_entry_members_and_formation_bytes_are_pinned() -> None:
-    """What stands in the log and in the identity of a cluster is readable for ever (house style, 7)."""
+    """Log entries and the cluster's identity must stay readable across releases."""
     golden = GOLDEN["others"]
     members = formation().members
 
@@ -86,13 +86,13 @@ def test_entry_members_and_formation_bytes_are_pinned() -> None:
 
 
 def test_every_rejection_has_its_own_number_for_ever() -> None:
-    """Stored refusals keep their meaning: numbers are never reused (house style, 7)."""
+    """Rejection numbers are stored, so they are never reused."""
     assert {rejection.name: rejection.value for rejection in Rejection} == GOLDEN["rejections"]
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))
 def test_each_field_of_another_type_is_refused_with_the_declared_error(name: str) -> None:
-    """Decoding is total: whatever stands in a field, it is a value or PackingError."""
+    """Any content in a field yields a value or PackingError."""
     fields = unpack(encode_command(ALL_COMMANDS[name]))
     strange: list[object] = [
         None,
@@ -141,7 +141,7 @@ def test_each_field_of_another_type_is_refused_with_the_declared_error(name: str
     ],
 )
 def test_hostile_commands_are_refused_with_the_declared_error(data: bytes) -> None:
-    """What cannot be a command, or would not fit a database key, is PackingError and nothing else."""
+    """Bytes that are no command, or would overflow a database key, raise only PackingError."""
     with pytest.raises(PackingError):
         decode_command(data)
 
@@ -161,7 +161,7 @@ def test_hostile_commands_are_refused_with_the_declared_error(data: bytes) -> No
     ],
 )
 def test_hostile_entries_are_refused_with_the_declared_error(data: bytes) -> None:
-    """A log entry from a damaged disk is PackingError and nothing else."""
+    """A log entry from a damaged disk raises only PackingError."""
     with pytest.raises(PackingError):
         decode_entry(data)
     with pytest.raises(PackingError):
@@ -170,7 +170,7 @@ def test_hostile_entries_are_refused_with_the_declared_error(data: bytes) -> Non
 
 
 def test_a_report_of_a_bundle_is_long_and_no_write_of_a_client_is() -> None:
-    """Decision 54: the former gets a commit of its own, the latter must share one."""
+    """A resync report gets its own commit, while client writes must share one."""
 
     def entry(*commands: Command) -> bytes:
         return encode_entry([replace(OPERATION, command=encode_command(c)) for c in commands])
@@ -188,7 +188,7 @@ def test_a_report_of_a_bundle_is_long_and_no_write_of_a_client_is() -> None:
 
 
 def test_a_member_with_a_foreign_node_id_is_refused() -> None:
-    """Node ids become database keys: name@incarnation and nothing else."""
+    """Node ids become database keys, so only name@incarnation is accepted."""
     members = [
         Member(node=NodeId("n1@x\x00"), name="n1", address="", blob_address="", s3_address="")
     ]

@@ -1,4 +1,4 @@
-"""What falls due when (s3.md 1.3; UG: lifecycle-expire-general-considerations, with the examples of the documentation)."""
+"""Lifecycle expiration, with the examples from the S3 User Guide, Expiring objects."""
 
 from __future__ import annotations
 
@@ -64,14 +64,14 @@ def ms(year: int, month: int, day: int, hour: int = 0, minute: int = 0, second: 
 @pytest.mark.parametrize(
     ("written", "days", "due"),
     [
-        ((2014, 1, 15, 10, 30), 3, (2014, 1, 19)),  # the example of the documentation
+        ((2014, 1, 15, 10, 30), 3, (2014, 1, 19)),  # The User Guide's example.
         ((2014, 1, 15, 0, 0, 1), 1, (2014, 1, 17)),
         ((2014, 1, 15, 23, 59, 59), 1, (2014, 1, 17)),
         ((2014, 1, 15), 1, (2014, 1, 17)),
     ],
 )
 def test_ages_end_at_a_midnight(written: tuple[int, ...], days: int, due: tuple[int, ...]) -> None:
-    """Rounded up to the next midnight UTC, never down."""
+    """An age is rounded up to the next midnight UTC."""
     assert rule(days=days).expiry_ms(ms(*written)) == ms(*due)
     assert midnight_after(ms(*written)) > ms(*written)
 
@@ -93,7 +93,7 @@ def test_a_time_that_no_header_can_say_is_the_last_one() -> None:
     ],
 )
 def test_filters(more: dict[str, object], covered: str) -> None:
-    """All conditions of a filter hold; sizes are exclusive."""
+    """All conditions of a filter must hold, and size limits are exclusive."""
     one = rule(**more)
     keys = {"a": (1, ()), "b": (5, (("t", "1"),)), "c": (6, ()), "d": (9, ())}
     assert "".join(key for key, (size, tags) in keys.items() if one.covers(key, size, tags)) == (
@@ -111,7 +111,9 @@ def _lifecycle(*rules: LifecycleRule) -> PutBucketSetting:
 
 
 def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) -> None:
-    """The result of a write names it, so every release must name the same: as if each rule were asked."""
+    """A write's result names the rule, so the index must pick the one that a linear search
+    picks.
+    """
     choose = random.Random(1).choice
     amounts = (None, None, 0, 1, 2, 1 << 30, 1 << 31)
     dates = (None, 0, midnight_after(NOON), midnight_after(NOON + DAY_MS), 1 << 60, 1 << 61)
@@ -152,7 +154,7 @@ def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) ->
 
 
 def test_writes_do_not_each_ask_a_thousand_rules(tmp_path: Path) -> None:
-    """400 of them in one entry held every core for a second, and cost an election. New rules count from their place on."""
+    """Testing every rule for each write would stall apply. New rules apply from their position."""
     log, count = Log(), 100
     many = _lifecycle(*(rule(name=str(n), days=2000 - n, prefix="jk"[n % 2]) for n in range(1000)))
     commands: list[Command] = [*[put("k")] * count, _lifecycle(rule(name="new", days=1)), put("k")]
@@ -167,7 +169,7 @@ def test_writes_do_not_each_ask_a_thousand_rules(tmp_path: Path) -> None:
 
 
 def test_other_bytes_are_no_rules() -> None:
-    """Apply reads the document, and may not fail over it."""
+    """Apply reads the document and must not fail on it."""
     rules = (rule(days=1), rule(name="other", prefix="p/", tags=(("a", "b"),), date_ms=0))
     assert unpack_rules(pack_rules(rules)) == rules
     data = pack_rules(rules)
@@ -178,7 +180,9 @@ def test_other_bytes_are_no_rules() -> None:
 
 
 def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
-    """Writes in turn into 33 buckets had each read its rules anew, in apply: that cost elections."""
+    """Alternating writes to many buckets must not parse the rules again, which would stall
+    apply.
+    """
     documents = [pack_rules([rule(days=days)]) for days in range(1, 100)]
     first = [unpack_rules(data) for data in documents]
     assert all(unpack_rules(data) is rules for data, rules in zip(documents, first, strict=True))
@@ -191,7 +195,7 @@ def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
 
 # --- a bucket under rules ---------------------------------------------------------------------------
 class Bed:
-    """A catalog, and the walk over it on a clock that the test moves."""
+    """A catalog and its lifecycle scan, on a manual clock."""
 
     def __init__(self, path: Path) -> None:
         self.store = CatalogStore.create(path, formation())
@@ -244,12 +248,12 @@ class Bed:
         self.do(SetVersioning(access_key=ROOT, bucket="bucket", versioning=state))
 
     def pass_days(self, days: float) -> None:
-        """Time goes by, then the walk comes."""
+        """Advance the clock and run the scan."""
         self.now_ms += round(days * DAY_MS)
         asyncio.run(self.walk.run(self.now_ms))
 
     def versions(self) -> list[tuple[str, bool, bool]]:
-        """(key, latest, marker) of each."""
+        """Return (key, is latest, is marker) for each version."""
         with self.store.view() as view:
             bucket = view.bucket("bucket")
             assert bucket is not None
@@ -270,7 +274,7 @@ def bed(tmp_path: Path) -> Bed:
 
 
 def test_objects_go_at_midnight(bed: Bed) -> None:
-    """An unversioned bucket: for good, never early, and only what the rule covers."""
+    """In an unversioned bucket, only matching objects expire, permanently and never early."""
     bed.rules(rule(prefix="log/", days=1))
     expiry = bed.put("log/a").expiry
     assert expiry == Expiry(midnight_after(NOON + DAY_MS), "rule")
@@ -286,7 +290,7 @@ def test_objects_go_at_midnight(bed: Bed) -> None:
 
 
 def test_what_a_walk_saw_is_judged_again(bed: Bed) -> None:
-    """Linearizable with concurrent writes: overwritten, tagged or configured otherwise meanwhile, it stays."""
+    """An object stays if it is overwritten, or its tags or rules change, after the scan."""
     bed.rules(rule(days=1, tags=(("t", "1"),)))
     bed.put("k", tags=(("t", "1"),))
     later = NOON + 9 * DAY_MS
@@ -308,8 +312,11 @@ def test_what_a_walk_saw_is_judged_again(bed: Bed) -> None:
 
 
 def test_apply_trusts_no_walk(bed: Bed) -> None:
-    """Whatever is proposed as due: the marker over older versions, the newest noncurrent one, the current one as if it were not,
-    and an upload that no rule covers stay."""
+    """Apply ignores candidates that are not due.
+
+    These are a marker above older versions, the newest noncurrent version, a current version
+    proposed as noncurrent, and an upload that no rule covers.
+    """
     bed.version(Versioning.ENABLED)
     bed.rules(
         rule(prefix="k", noncurrent_days=1, newer_noncurrent=1, removes_markers=True, abort_days=1),
@@ -336,7 +343,7 @@ def test_apply_trusts_no_walk(bed: Bed) -> None:
 
 
 def test_a_date_lets_go_of_what_is_there_and_of_what_comes(bed: Bed) -> None:
-    """UG: lifecycle-configuration-examples: the action goes on after the date."""
+    """A dated rule keeps acting after its date (S3 User Guide, lifecycle examples)."""
     bed.put("a")
     bed.rules(rule(date_ms=NOON // DAY_MS * DAY_MS + DAY_MS))
     bed.pass_days(0.4)
@@ -350,7 +357,7 @@ def test_a_date_lets_go_of_what_is_there_and_of_what_comes(bed: Bed) -> None:
 
 @pytest.mark.parametrize("state", [Versioning.ENABLED, Versioning.SUSPENDED])
 def test_versioned_objects_get_a_marker_that_goes_too(bed: Bed, state: Versioning) -> None:
-    """A marker takes the place of the current version; the only version of its key, it goes later."""
+    """A marker replaces the current version, and expires once it is the only version."""
     bed.version(Versioning.ENABLED)
     bed.put("k")
     bed.version(state)
@@ -366,7 +373,7 @@ def test_versioned_objects_get_a_marker_that_goes_too(bed: Bed, state: Versionin
 
 
 def test_markers_alone(bed: Bed) -> None:
-    """ExpiredObjectDeleteMarker: only a marker without older versions."""
+    """ExpiredObjectDeleteMarker removes only a marker that has no older versions."""
     bed.version(Versioning.ENABLED)
     bed.put("a")
     bed.delete("a")
@@ -378,7 +385,7 @@ def test_markers_alone(bed: Bed) -> None:
 
 
 def test_newer_noncurrent_versions_are_kept(bed: Bed) -> None:
-    """NewerNoncurrentVersions: so many stay, whatever their age; an age counts from the next newer version."""
+    """NewerNoncurrentVersions keeps versions of any age. An age counts from the successor."""
     bed.version(Versioning.ENABLED)
     numbers = []
     for _ in range(6):
@@ -387,7 +394,7 @@ def test_newer_noncurrent_versions_are_kept(bed: Bed) -> None:
         numbers.append(version)
         bed.now_ms += DAY_MS
     bed.rules(rule(noncurrent_days=3, newer_noncurrent=2))
-    # Written on days 0 to 5: noncurrent since 1, 2, 3, 4, 5.
+    # The versions were written on days 0 to 5, and became noncurrent on days 1 to 5.
     seen = tuple(DueVersion("k", 0, number) for number in reversed(numbers))
     bed.do(Expire(bucket="bucket", now_ms=bed.now_ms, versions=seen))
     assert len(bed.versions()) == 4, "days 1 and 2 and three more, at the midnight after"
@@ -396,7 +403,7 @@ def test_newer_noncurrent_versions_are_kept(bed: Bed) -> None:
 
 
 def test_a_null_version_that_is_noncurrent(bed: Bed) -> None:
-    """Suspended: the marker of an expired object replaces the null version, and is not taken for it."""
+    """With versioning suspended, the new marker replaces the null version and is not expired."""
     bed.put("k")
     bed.version(Versioning.ENABLED)
     bed.put("k")
@@ -408,7 +415,7 @@ def test_a_null_version_that_is_noncurrent(bed: Bed) -> None:
 
 
 def test_uploads_are_aborted(bed: Bed) -> None:
-    """AbortIncompleteMultipartUpload: days after initiation, by prefix."""
+    """AbortIncompleteMultipartUpload counts days from initiation and filters by prefix."""
     bed.rules(rule(prefix="a", abort_days=2))
     one, two, other = [bed.create_upload(key) for key in ("a", "a", "b")]
     assert one.expiry == Expiry(midnight_after(NOON + 2 * DAY_MS), "rule")
@@ -425,7 +432,7 @@ def test_uploads_are_aborted(bed: Bed) -> None:
 
 
 def test_pages_that_end_within_a_key(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The walk finds the same on small pages; a key of many versions costs no more with each of them."""
+    """Small pages give the same result, and the cost per version does not grow."""
     monkeypatch.setattr("sos.workers.lifecycle._ROWS_MAX", 2)
     bed.version(Versioning.ENABLED)
     for key in "abc":
@@ -452,7 +459,7 @@ def test_prefixes_walk_every_key_once() -> None:
 
 
 def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:
-    """Once for each of twenty rules, every page held a gateway for 0.7 s."""
+    """Reading the tags once per rule would block a gateway for each page."""
     bed = Bed(tmp_path / "catalog")
     for number in range(50):
         bed.put(f"k{number}")

@@ -1,4 +1,4 @@
-"""Object lock in the state machine (s3.md 1.3; UG: object-lock): what binds, until when, and who may lift it."""
+"""Object lock in the state machine: retention, legal holds and bypasses."""
 
 from __future__ import annotations
 
@@ -136,7 +136,7 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
 
 @pytest.mark.parametrize("mode", LockMode)
 def test_a_retained_version_stays_until_its_time(bed: Bed, mode: LockMode) -> None:
-    """Only who may lifts GOVERNANCE, nobody COMPLIANCE; a delete marker may always be added."""
+    """Only GOVERNANCE can be bypassed. A delete marker can always be added."""
     version = bed.put(ObjectLock(mode, NOW + HOUR))
     other = bed.put()
     assert bed.delete(version) is Rejection.OBJECT_LOCKED
@@ -163,7 +163,7 @@ def test_a_retained_version_stays_until_its_time(bed: Bed, mode: LockMode) -> No
 def test_retention_only_grows(
     bed: Bed, mode: LockMode, later: bool, shorter: bool, other: bool, none: bool
 ) -> None:
-    """PutObjectRetention: longer, of the same kind; with the right to bypass GOVERNANCE becomes anything."""
+    """A retention can only be extended in its own mode, unless GOVERNANCE is bypassed."""
     bed.put()
     assert bed.lock() is None
     assert bed.retain(mode, NOW) is Rejection.RETENTION_IN_THE_PAST
@@ -180,7 +180,7 @@ def test_retention_only_grows(
 
 
 def test_a_legal_hold_has_no_end(bed: Bed) -> None:
-    """Independent of retention; lifted by whoever may set it."""
+    """A legal hold is independent of retention, and lasts until it is removed."""
     version = bed.put()
     assert isinstance(bed.hold(True), Stored)
     assert bed.delete(version, NOW + 1000 * DAY_MS, bypasses=True) is Rejection.OBJECT_LOCKED
@@ -192,7 +192,9 @@ def test_a_legal_hold_has_no_end(bed: Bed) -> None:
 
 
 def test_new_versions_get_the_default(bed: Bed) -> None:
-    """Objects, and those made of parts, unless they bring a retention; not delete markers."""
+    """The default applies to plain and multipart objects without a retention, but not to
+    markers.
+    """
     bed.set_default(DefaultRetention(COMPLIANCE, 2, 0))
     bed.put()
     assert bed.lock() == ObjectLock(COMPLIANCE, NOW + 2 * DAY_MS)
@@ -246,7 +248,7 @@ def test_new_versions_get_the_default(bed: Bed) -> None:
 
 
 def test_lifecycle_rules_leave_locked_versions(bed: Bed) -> None:
-    """UG: object-lock-managing: a rule waits for the end of the retention."""
+    """A lifecycle rule waits until the retention ends."""
     old = bed.put(ObjectLock(GOVERNANCE, NOW + 9 * DAY_MS))
     bed.put()
     rule = LifecycleRule(name="r", is_enabled=True, noncurrent_days=1)
@@ -263,7 +265,7 @@ def test_lifecycle_rules_leave_locked_versions(bed: Bed) -> None:
 
 
 def test_a_bucket_keeps_its_lock_and_its_versions(bed: Bed) -> None:
-    """Suspending is refused; a bucket without versioning gets no lock, and takes none for its objects."""
+    """Versioning cannot be suspended. An unversioned bucket and its objects cannot be locked."""
     assert bed.state(Versioning.SUSPENDED) is Rejection.BUCKET_STATE
     bed.do(create_bucket("plain"))
     setting = BucketSetting.OBJECT_LOCK
@@ -279,7 +281,7 @@ def test_a_bucket_keeps_its_lock_and_its_versions(bed: Bed) -> None:
 
 
 def test_a_default_ends_at_a_time_that_a_row_can_hold(bed: Bed) -> None:
-    """Whatever time a command names: a row that nobody can decode is damage on every node."""
+    """No time in a command may yield an undecodable row, which would corrupt every node."""
     last_ms = (1 << 63) - 1
     bed.set_default(DefaultRetention(COMPLIANCE, 2, 0))
 
@@ -289,7 +291,7 @@ def test_a_default_ends_at_a_time_that_a_row_can_hold(bed: Bed) -> None:
 
 
 def test_other_bytes_are_no_default() -> None:
-    """Apply reads the document, and may not fail over it."""
+    """Apply reads the document and must not fail on it."""
     default = DefaultRetention(GOVERNANCE, 0, 3)
     assert unpack_retention(pack_retention(default)) == default
     data = pack_retention(default)

@@ -1,4 +1,4 @@
-"""Many versions of one key in one DeleteObjects: every core waits for it, and again at every replay."""
+"""Operations on many versions of one key must not stall apply or a gateway."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.samples.catalog import (
 
 
 def test_versions_go_newest_first_without_a_step_for_each_pair(tmp_path: Path) -> None:
-    """The order of a listing, so of every tool that empties a bucket: a thousand held every core for nine seconds."""
+    """Tools empty a bucket in listing order, so deleting newest first must take linear time."""
     count, log = 300, Log()
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
         enabled = SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED)
@@ -44,7 +44,7 @@ def test_versions_go_newest_first_without_a_step_for_each_pair(tmp_path: Path) -
 
 
 def test_the_search_for_damaged_objects_pauses_within_a_key(tmp_path: Path) -> None:
-    """50,000 versions of one key counted as one row of a page, and held a gateway for 0.7 s."""
+    """Each version counts toward the page limit, so one key cannot block a gateway."""
     log, wanted = Log(), frozenset(map(blob_id, range(13)))
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
         enabled = SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED)

@@ -1,4 +1,4 @@
-"""A listing through many delete markers: pages that end early, and together show what one page would."""
+"""Listings across many delete markers end pages early without changing the overall result."""
 
 from __future__ import annotations
 
@@ -37,8 +37,10 @@ def test_pages_that_end_early_join_to_the_whole(
     is_second: bool,
     limit: int,
 ) -> None:
-    """No key is missed or shown twice, and no page steps over more markers than it may; version 1 has only a key to
-    say where it ended, so it looks through a common prefix to its first key."""
+    """No key is missed or repeated, and no page skips more markers than the limit.
+
+    A version 1 listing can resume only from a key, so it scans a common prefix up to its first key.
+    """
     monkeypatch.setattr("sos.catalog.store.list_objects.MARKERS_MAX", 2)
     found: list[str] = []
     after, is_inside, early = "", False, 0

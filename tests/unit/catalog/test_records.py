@@ -1,4 +1,4 @@
-"""The values of the database: pinned bytes, checksums over key and value."""
+"""Database values match the golden bytes, and their checksums cover key and value."""
 
 from __future__ import annotations
 
@@ -306,7 +306,7 @@ CASES: dict[str, Case] = {
 
 @pytest.mark.parametrize("name", sorted(CASES))
 def test_rows_are_pinned(name: str) -> None:
-    """Key and value of each table are readable for ever (house style, 7)."""
+    """The keys and values of every table must stay readable across releases."""
     row_key, body, decode, expected = CASES[name]
     row = bytes.fromhex(GOLDEN[f"{name}.key"]), bytes.fromhex(GOLDEN[f"{name}.value"])
 
@@ -316,7 +316,7 @@ def test_rows_are_pinned(name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(CASES))
 def test_every_bit_of_a_row_is_checked(name: str) -> None:
-    """P7: a record that rotted, or that stands under a wrong key, is never returned."""
+    """P7: a corrupt record, or one under the wrong key, is never returned."""
     row_key, body, decode, _ = CASES[name]
     value = records.seal(row_key, body)
 
@@ -336,7 +336,7 @@ def test_every_bit_of_a_row_is_checked(name: str) -> None:
     "body", [b"", b"\xc1", pack(5), pack([32, 0, "bucket", 1, 2, 3, 4]), pack([32, 1, "bucket"])]
 )
 def test_a_row_of_another_version_is_refused(body: bytes) -> None:
-    """A valid checksum over something else comes from a bug: never guessed at."""
+    """An unknown record with a valid checksum comes from a bug and is rejected."""
     row_key = keys.bucket_key("bucket")
 
     with pytest.raises(Corruption):
@@ -344,7 +344,7 @@ def test_a_row_of_another_version_is_refused(body: bytes) -> None:
 
 
 def test_a_row_of_a_newer_release_is_no_damage() -> None:
-    """Whoever goes back to an older release too late is told so; nothing is quarantined for it."""
+    """A downgrade that comes too late is reported as such, and nothing is quarantined."""
     row_key, deep_key = keys.bucket_key("bucket"), keys.object_key(4 << 16, b"key")
 
     with pytest.raises(MadeByNewer, match=r"version 3.*use that version"):
@@ -357,7 +357,7 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
 
 
 def test_a_page_checks_every_bit_of_its_rows() -> None:
-    """P7: a listing never shows what rotted, wherever in the page it stands; the message names the row."""
+    """P7: a listing never returns a corrupt row, and the error names the row."""
     rows = []
     for key in (b"a", b"b", b"c"):
         row_key = keys.object_key(4 << 16, key)
@@ -385,7 +385,7 @@ def test_a_page_checks_every_bit_of_its_rows() -> None:
     ],
 )
 def test_a_page_refuses_rows_of_another_version(body: bytes) -> None:
-    """A checksum that holds is not enough: only the layout that this version writes is read."""
+    """A valid checksum is not enough: the row must have a known layout."""
     row_key = keys.object_key(4 << 16, b"key")
 
     with pytest.raises(Corruption, match="catalog table objects"):
@@ -393,7 +393,7 @@ def test_a_page_refuses_rows_of_another_version(body: bytes) -> None:
 
 
 def test_values_unpacked_in_one_pass_are_each_complete() -> None:
-    """What does not end where its bytes end is refused, first, last or alone; none at all is no error."""
+    """An incomplete or overlong value is rejected at any position. An empty list is valid."""
     assert unpack_each([]) == []
     assert unpack_each([pack(1), pack(["a", b"b"])]) == [1, ["a", b"b"]]
     whole = pack(["a", "b"])
@@ -404,7 +404,7 @@ def test_values_unpacked_in_one_pass_are_each_complete() -> None:
 
 
 def test_the_dump_shows_every_row_and_no_secret(tmp_path: Path) -> None:
-    """P21: a person can read a catalog; secrets stay out of the output."""
+    """P21: the dump makes a catalog readable and omits secrets."""
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
     run(store, log, *COMMANDS.values())

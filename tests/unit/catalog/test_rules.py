@@ -1,4 +1,4 @@
-"""Rules of the catalog by table: conditions, copies, holders, names, access keys."""
+"""The catalog's rules for conditions, copies, holders, blob ids and access keys."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_conditions_on_writes(
     same: Rejection | None,
     other: Rejection | None,
 ) -> None:
-    """P2: The table of s3.md 4.3; If-Match on an absent key is 404."""
+    """P2: every combination of condition and state. If-Match on an absent key is 404."""
     assert write_refusal(condition, None) == absent
     assert write_refusal(condition, PRESENT) == same
     assert write_refusal(condition, replace(PRESENT, etag="other")) == other
@@ -110,12 +110,12 @@ MODIFIED_S = PRESENT.modified_ms // 1000
     ],
 )
 def test_conditions_on_copy_sources(condition: CopySourceCondition, allowed: bool) -> None:
-    """The steps of s3.md 4.1 with 412 for all of them (4.2), in whole seconds."""
+    """The steps of RFC 9110, 13.2.2, in whole seconds and with 412 for every failure."""
     assert source_allows(condition, PRESENT) == allowed
 
 
 class Catalog:
-    """A store with its log, for tests that read like a session."""
+    """A store with its log, for tests that run a sequence of commands."""
 
     def __init__(self, path: Path, members: int = 3) -> None:
         self.log = Log()
@@ -157,7 +157,7 @@ def catalog(tmp_path: Path) -> Catalog:
 def test_holders_are_counted_among_the_voters_at_apply(
     tmp_path: Path, members: int, holders: tuple[NodeId, ...], enough: bool
 ) -> None:
-    """P12: a write counts only if its blob is on a majority of the members in force (protocols.md 4.2)."""
+    """P12: a write succeeds only if a majority of the current members holds its blob."""
     catalog = Catalog(tmp_path / "catalog", members)
 
     result = catalog.do(put("big", blob_body(1, holders)))
@@ -184,7 +184,7 @@ def test_holders_are_counted_among_the_voters_at_apply(
 def test_a_leaving_member_counts_for_no_blob_quorum(
     tmp_path: Path, members: int, holders: tuple[NodeId, ...], enough: bool
 ) -> None:
-    """Else replacing one member after the other loses what lay on them (protocols.md 3.6). The last one leaves."""
+    """Otherwise, replacing the members one after another would lose their blobs."""
     catalog = Catalog(tmp_path / "catalog", members)
     *staying, last = formation(members).members
     payload = encode_members([*staying, replace(last, leaving=True)])
@@ -197,7 +197,7 @@ def test_a_leaving_member_counts_for_no_blob_quorum(
 
 
 def test_a_blob_is_named_once(catalog: Catalog) -> None:
-    """A blob once forgotten is never named again: its files may be going (protocols.md 4.3)."""
+    """A forgotten blob cannot be referenced again, because its files may be deleted."""
     named = catalog.do(put("a", blob_body(1)))
     while_there = catalog.do(put("b", blob_body(1)))
     catalog.do(delete("a"))
@@ -209,7 +209,7 @@ def test_a_blob_is_named_once(catalog: Catalog) -> None:
 
 
 def test_a_blob_below_the_floor_is_not_named(catalog: Catalog) -> None:
-    """What the sweep may take away must not be named, also after its tombstone went (protocols.md 4.4)."""
+    """A blob that the GC may delete cannot be referenced, even after its tombstone is gone."""
     catalog.do(put("a", blob_body(1)))
     catalog.do(delete("a"))
     catalog.do(RaiseSweepFloor(floor_index=2))
@@ -222,7 +222,7 @@ def test_a_blob_below_the_floor_is_not_named(catalog: Catalog) -> None:
 
 
 def test_the_floor_never_passes_the_log(catalog: Catalog) -> None:
-    """A floor of the future would refuse every upload."""
+    """A watermark beyond the log would reject every upload."""
     result = catalog.do(RaiseSweepFloor(floor_index=1 << 60))
 
     assert result == Done()
@@ -231,7 +231,7 @@ def test_the_floor_never_passes_the_log(catalog: Catalog) -> None:
 
 
 def test_copies_share_a_blob_and_the_last_reference_forgets_it(catalog: Catalog) -> None:
-    """Only a count of zero forgets a blob (design 8)."""
+    """A blob is forgotten only when its reference count reaches zero."""
     catalog.do(put("a", blob_body(1)))
     catalog.do(copy("a", "b"))
     catalog.do(put("a", None))
@@ -247,7 +247,7 @@ def test_copies_share_a_blob_and_the_last_reference_forgets_it(catalog: Catalog)
 
 
 def test_a_copy_onto_itself_keeps_the_blob(catalog: Catalog) -> None:
-    """Replacing the metadata of a key by a self-copy must not lose its bytes (s3.md 1.1.6)."""
+    """Replacing an object's metadata with a self-copy must not lose its bytes."""
     catalog.do(put("a", inline_body(1)))
 
     replaced = catalog.do(copy("a", "a"))
@@ -260,7 +260,7 @@ def test_a_copy_onto_itself_keeps_the_blob(catalog: Catalog) -> None:
 
 
 def test_a_copy_of_bytes_read_before_needs_the_same_source_version(catalog: Catalog) -> None:
-    """P2: Bytes read beforehand count only if apply still finds that source version (s3.md 1.1.6)."""
+    """P2: bytes that were read earlier are valid only if the source version is unchanged."""
     first = catalog.do(put("a", inline_body(1)))
     assert isinstance(first, Stored)
     recomputed = replace(copy("a", "b"), expect_commit_index=first.commit_index, checksum=CHECKSUM)
@@ -274,7 +274,7 @@ def test_a_copy_of_bytes_read_before_needs_the_same_source_version(catalog: Cata
 
 
 def test_of_two_that_create_a_key_the_later_entry_is_refused(catalog: Catalog) -> None:
-    """P2: both saw no object before they were proposed; only apply knows who was first."""
+    """P2: both writers saw no object before proposing, so only apply can pick the winner."""
     create = WriteCondition(if_none_match_any=True)
 
     assert isinstance(catalog.do(replace(put("a", inline_body(1)), condition=create)), Stored)
@@ -282,7 +282,7 @@ def test_of_two_that_create_a_key_the_later_entry_is_refused(catalog: Catalog) -
 
 
 def test_refusals_of_copies_in_their_order(catalog: Catalog) -> None:
-    """The source is judged before the destination's conditions (s3.md 4.2)."""
+    """The source is checked before the destination's conditions."""
     catalog.do(put("a", inline_body(1)))
     conditional = replace(
         copy("a", "a"),
@@ -298,7 +298,7 @@ def test_refusals_of_copies_in_their_order(catalog: Catalog) -> None:
 
 
 def test_delete_objects_judges_each_key_alone(catalog: Catalog) -> None:
-    """Batch delete is atomic per key and tells the truth per key (s3.md 1.1.7)."""
+    """A batch delete is atomic per key and reports each key's outcome."""
     for number, key in enumerate(("a", "b", "c"), 1):
         catalog.do(put(key, inline_body(number)))
     catalog.do(copy("c", "d"))
@@ -339,7 +339,7 @@ def test_delete_objects_judges_each_key_alone(catalog: Catalog) -> None:
 
 
 def test_a_revoked_key_changes_nothing_any_more(catalog: Catalog) -> None:
-    """P2: after a key's deletion is acknowledged, no request signed with it succeeds (faults.md 2.3)."""
+    """P2: after a key's deletion is acknowledged, no request signed with it succeeds."""
     other = AccessKeyId("OTHER")
     catalog.do(CreateAccessKey(access_key=other, secret_key="s", created_ms=1))
 
@@ -364,7 +364,7 @@ def test_a_revoked_key_changes_nothing_any_more(catalog: Catalog) -> None:
     ),
 )
 def test_every_command_of_an_unknown_key_is_refused(catalog: Catalog, name: str) -> None:
-    """P20: every write names its access key, and apply checks it (design 5.1)."""
+    """P20: every write names its access key, and apply checks it."""
     command = COMMANDS[name]
     assert not isinstance(
         command,
@@ -377,7 +377,7 @@ def test_every_command_of_an_unknown_key_is_refused(catalog: Catalog, name: str)
 
 
 def test_a_late_report_of_a_node_changes_nothing(catalog: Catalog) -> None:
-    """A late report must not resurrect a lost copy (protocols.md 4.1)."""
+    """A late report must not bring back a lost replica."""
     catalog.do(put("a", blob_body(1)))
     node = NODES[0]
 
@@ -391,7 +391,7 @@ def test_a_late_report_of_a_node_changes_nothing(catalog: Catalog) -> None:
 
 
 def test_a_reported_copy_is_owed_no_more_and_a_lost_one_again(catalog: Catalog) -> None:
-    """What a member owes is state in the catalog, kept by its own reports (design 5.5)."""
+    """A member's own reports maintain its list of missing replicas."""
     catalog.do(put("a", blob_body(1, NODES[:2])))
     node = NODES[2]
 
@@ -412,7 +412,7 @@ def test_a_reported_copy_is_owed_no_more_and_a_lost_one_again(catalog: Catalog) 
 
 
 def test_a_report_gives_the_digest_of_earlier_releases(catalog: Catalog) -> None:
-    """P11: members of different releases compare it; gains are written in bulk only since 0.2.0."""
+    """P11: bulk holder updates give the same digest as the single updates before 0.2.0."""
     for number in range(1, 7):
         catalog.do(put(f"k{number}", blob_body(number, NODES[: 2 + number % 2])))
     gained, lost = (tuple(map(blob_id, numbers)) for numbers in ((6, 3, 2, 99, 1, 4), (5, 2)))
@@ -424,7 +424,7 @@ def test_a_report_gives_the_digest_of_earlier_releases(catalog: Catalog) -> None
 
 
 def test_a_blob_that_a_new_member_could_not_get_is_owed(tmp_path: Path) -> None:
-    """P12: else it would be called in sync, and whoever holds the blob could leave."""
+    """P12: otherwise the member would count as in sync, and the blob's holder could leave."""
     catalog = Catalog(tmp_path / "catalog", 1)
     catalog.do(put("a", blob_body(1, NODES[:1])))
     catalog.store.apply([catalog.log.payload(encode_members(formation(2).members))])
@@ -447,7 +447,7 @@ def test_a_blob_that_a_new_member_could_not_get_is_owed(tmp_path: Path) -> None:
 
 
 def test_a_bucket_made_again_is_empty_and_new(catalog: Catalog) -> None:
-    """Keys of a deleted bucket belong to nobody: two buckets of one name, also in one entry, have other ids."""
+    """A recreated bucket has a new id, even within one entry, so it inherits no keys."""
     with catalog.store.view() as view:
         before = view.bucket("bucket")
 
@@ -475,7 +475,7 @@ def test_a_bucket_made_again_is_empty_and_new(catalog: Catalog) -> None:
 
 
 def test_a_bucket_with_objects_stays(catalog: Catalog) -> None:
-    """Any object blocks DeleteBucket (s3.md 1.1.4)."""
+    """Any object blocks DeleteBucket."""
     catalog.do(put("a", None))
     command = DeleteBucket(access_key=ROOT, bucket="bucket")
 
@@ -486,7 +486,7 @@ def test_a_bucket_with_objects_stays(catalog: Catalog) -> None:
 
 
 def test_the_later_entry_wins_whatever_the_clocks_say(catalog: Catalog) -> None:
-    """P2: a node whose clock is behind writes as good an object as any other."""
+    """P2: log order decides, even if the later writer's clock is behind."""
     catalog.do(put("a", inline_body(1), modified_ms=1_760_000_000_999))
     catalog.do(put("a", inline_body(2), modified_ms=1_760_000_000_001))
 
@@ -497,7 +497,7 @@ def test_the_later_entry_wins_whatever_the_clocks_say(catalog: Catalog) -> None:
 
 
 def test_rules_run_on_a_read_view_before_a_command_is_proposed(catalog: Catalog) -> None:
-    """The service decides on its own view first, so what would raise never enters the log (house style, 7)."""
+    """The service decides on its own view first, so a command that raises never enters the log."""
     command = put("a", blob_body(1))
 
     with catalog.store.view() as view:
@@ -507,7 +507,7 @@ def test_rules_run_on_a_read_view_before_a_command_is_proposed(catalog: Catalog)
 
 
 def test_equal_state_and_command_give_equal_writes(catalog: Catalog) -> None:
-    """P11: ``decide`` is deterministic: the same decision every time it is asked (house style, 7)."""
+    """P11: ``decide`` is deterministic."""
     catalog.do(put("a", blob_body(1, NODES[:2])))
     commands: list[Command] = [
         delete("a"),
@@ -546,7 +546,7 @@ with tempfile.TemporaryDirectory() as directory:
 
 
 def test_every_process_makes_the_same_catalog() -> None:
-    """P11: sets and dictionaries of strings are in another order in each process; what apply writes is not."""
+    """P11: the order of sets of strings varies between processes, but the writes do not."""
     digests = {
         subprocess.run(
             [sys.executable, "-c", _IN_ANOTHER_ORDER],

@@ -1,4 +1,4 @@
-"""The catalog's database: one transaction per batch, remembered results, digests, snapshots, damage."""
+"""The catalog store: transactions, deduplication, digests, snapshots and corruption."""
 
 from __future__ import annotations
 
@@ -90,7 +90,9 @@ def flip(path: Path, needle: bytes) -> None:
 
 # --- formation and opening ------------------------------------------------------------------------
 def test_a_new_catalog_is_the_formation_record_at_index_1(path: Path) -> None:
-    """Every first member starts from the same state, so equal digests mean equal histories (P11)."""
+    """P11: all founding members start from the same state, so equal digests mean equal
+    histories.
+    """
     one = CatalogStore.create(path, formation())
     other = CatalogStore.create(path.with_name("other"), formation())
 
@@ -114,7 +116,7 @@ def test_a_catalog_is_never_created_over_another(path: Path) -> None:
 
 
 def test_files_are_private(path: Path) -> None:
-    """Secrets lie in the catalog: files 0600, directories 0700 (design 11)."""
+    """The catalog holds secrets, so files are 0600 and directories 0700."""
     store = CatalogStore.create(path, formation())
     run(store, Log(), create_bucket())
     store.copy_snapshot(path / "copy")
@@ -131,14 +133,14 @@ def test_files_are_private(path: Path) -> None:
 
 
 def test_the_lock_file_is_allocated_before_it_is_mapped(path: Path) -> None:
-    """On a full disk a hole in the mapped lock file would be SIGBUS (faults.md 7)."""
+    """On a full disk, a hole in the mapped lock file would raise SIGBUS."""
     CatalogStore.create(path, formation())
 
     assert (path / "1" / "lock.mdb").stat().st_blocks * 512 >= READERS_MAX * 64
 
 
 def test_reopening_gives_what_was_applied(path: Path) -> None:
-    """P22: the applied index is in the transaction of its effects."""
+    """P22: the applied index is committed in the same transaction as its effects."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -180,7 +182,7 @@ def test_a_batch_that_fails_changes_nothing_and_ends_the_store(path: Path) -> No
 
 
 def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
-    """Decision 114: a rule that did so would do it on every member, and all would be emptied at one entry."""
+    """Such a rule would fail on every member. Treating it as corruption would wipe them all."""
     with closing(CatalogStore.create(path, formation())) as store:
         run(store, Log(), create_bucket(), put("key", blob_body(1)))
         with store.view() as view:
@@ -194,14 +196,14 @@ def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
 
 @needs("tmpfs")
 def test_room_that_is_kept_outlasts_a_disk_that_fills_up(tmp_path: Path) -> None:
-    """Scenario 38: between the question for room and the commit a foreign file takes the last byte."""
+    """Another process fills the disk between the reservation and the commit."""
     with tmpfs.small_disk(tmp_path, 8 << 20):
         store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
         store.apply([log.entry(create_bucket())])
         assert store.keep_room(1 << 20)
         tmpfs.fill(tmp_path)
 
-        for number in range(10):  # 200 KiB of bodies, in pages of their own
+        for number in range(10):  # 200 KiB of bodies, each in its own pages.
             assert store.keep_room(100 << 10)
             store.apply([log.entry(put(f"key-{number}", inline_body(number, bytes(20_000))))])
         assert not store.keep_room(4 << 20), "the disk is full"
@@ -216,7 +218,9 @@ def test_room_that_is_kept_outlasts_a_disk_that_fills_up(tmp_path: Path) -> None
 
 
 def test_what_is_held_shows_with_its_commit_alone(tmp_path: Path, path: Path) -> None:
-    """P8, P22: a reader never sees held entries without their index, and a crash brings the same results again."""
+    """P8, P22: held entries become visible with their index, and a replay gives the same
+    results.
+    """
     store, log = CatalogStore.create(path, formation()), Log()
     twin = CatalogStore.create(path.with_name("twin"), formation())
     commands = (create_bucket(), put("a"), put("b", inline_body(7, b"b")))
@@ -233,7 +237,7 @@ def test_what_is_held_shows_with_its_commit_alone(tmp_path: Path, path: Path) ->
     store.commit()
 
     assert store.applied() == (4, 1)
-    assert store.durable_index == 1  # a power cut may take back the last commit
+    assert store.durable_index == 1  # A power loss can undo the last commit.
     assert twin.apply(entries) == results
     with store.view() as view, twin.view() as other:
         assert bucket_of(view).object_count == 2
@@ -264,7 +268,7 @@ def reopened(store: CatalogStore, path: Path) -> CatalogStore:
 
 
 def test_entries_of_no_operations_move_the_index_alone(path: Path) -> None:
-    """NO_OPs of new leaders count in the log."""
+    """The no-op of a new leader advances the applied index."""
     store = CatalogStore.create(path, formation())
 
     assert store.apply(
@@ -278,7 +282,7 @@ def test_entries_of_no_operations_move_the_index_alone(path: Path) -> None:
 
 
 def test_a_command_that_is_none_is_refused_and_remembered(path: Path) -> None:
-    """Bytes that no release calls a command never stop the cluster (model.Rejection)."""
+    """Bytes that are not a command in any release never stop the cluster."""
     log = Log()
     store = CatalogStore.create(path, formation())
     operation = Operation(request_id=log.request_id(), first_index=1, command=pack([1, 1]))
@@ -298,7 +302,7 @@ def resend(log: Log, operation: Operation) -> Entry:
     "command", [put("a", inline_body(1)), create_bucket(), put("a", None, bucket="absent")]
 )
 def test_a_resend_gets_the_first_answer_and_changes_nothing(path: Path, command: Command) -> None:
-    """P4: one request id takes effect at most once; refusals are remembered too (protocols.md 5.1)."""
+    """P4: a request id takes effect at most once. Rejections are stored too."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -316,7 +320,7 @@ def test_a_resend_gets_the_first_answer_and_changes_nothing(path: Path, command:
 
 
 def test_results_are_forgotten_by_index_and_late_resends_refused(path: Path) -> None:
-    """Forgetting is deterministic and bounded; what may have been forgotten is not applied again (design 5)."""
+    """Results expire deterministically, and a request whose result may be gone is not reapplied."""
     log = Log()
     store = CatalogStore.create(path, formation(), dedupe_entries=5)
     run(store, log, create_bucket())
@@ -343,7 +347,7 @@ def test_results_are_forgotten_by_index_and_late_resends_refused(path: Path) -> 
 
 # --- digests --------------------------------------------------------------------------------------
 def test_the_chain_is_kept_at_the_last_64_indexes_divisible_by_1024(path: Path) -> None:
-    """Members compare chains at equal index (design 8)."""
+    """Members compare chain digests at the same index."""
     log = Log()
     store = CatalogStore.create(path, formation())
     while log.index < 67 * 1024:
@@ -359,7 +363,7 @@ def test_the_chain_is_kept_at_the_last_64_indexes_divisible_by_1024(path: Path) 
 
 
 def test_the_chain_finds_another_decision_at_once(path: Path) -> None:
-    """P11: nodes that decided differently have different chains, though rows may be equal again later."""
+    """P11: different decisions give different chains, even if the rows become equal again."""
     one = CatalogStore.create(path, formation())
     other = CatalogStore.create(path.with_name("other"), formation())
     for store, key in ((one, "a"), (other, "b")):
@@ -375,7 +379,9 @@ def test_the_chain_finds_another_decision_at_once(path: Path) -> None:
 
 # --- members, owed and forgotten blobs ------------------------------------------------------------
 def test_members_entries_put_a_list_in_force(path: Path) -> None:
-    """P12: blobs are counted against the members at apply; a removed member owes nothing (protocols.md 4)."""
+    """P12: holders are counted against the members at apply. A removed member misses no
+    replicas.
+    """
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -399,7 +405,7 @@ def test_members_entries_put_a_list_in_force(path: Path) -> None:
 
 
 def test_a_learner_reports_copies_before_it_is_a_member(path: Path) -> None:
-    """A newcomer collects its copies before it votes, and they count once it does (protocols.md 3)."""
+    """A learner collects replicas before it votes, and they count once it is promoted."""
     log = Log()
     store = CatalogStore.create(path, formation(2))
     run(store, log, create_bucket())
@@ -414,7 +420,7 @@ def test_a_learner_reports_copies_before_it_is_a_member(path: Path) -> None:
 
 
 def test_who_was_removed_is_remembered(path: Path) -> None:
-    """protocols.md 1.4, 3.3: a removed incarnation never comes back; its name does, if no operator took it out."""
+    """A removed incarnation never rejoins. Its name can, unless it was decommissioned."""
     log = Log()
     store = CatalogStore.create(path, formation(3))
     first, second, third = formation(3).members
@@ -439,12 +445,12 @@ def test_who_was_removed_is_remembered(path: Path) -> None:
             entries.append(log.payload(encode_members(members)))
     store.apply(entries)
     with store.view() as view:
-        assert len(view.removals()) == 1000  # bounded: the oldest two are forgotten
+        assert len(view.removals()) == 1000  # The oldest two are dropped.
         assert view.removals()[0].node == NodeId(f"n9@{0:016x}")
 
 
 def test_a_long_owed_list_goes_by_and_by(path: Path) -> None:
-    """P17: removing a member that owes a million blobs stops nobody; the same rows go at the same index everywhere."""
+    """P17: a long missing-replica list is deleted incrementally, and identically on all nodes."""
     log, count = Log(), 700
     one = CatalogStore.create(path, formation(3))
     other = CatalogStore.create(path.with_name("other"), formation(3))
@@ -453,12 +459,12 @@ def test_a_long_owed_list_goes_by_and_by(path: Path) -> None:
     members = formation(3).members
     entries += [
         log.payload(encode_members(members[:2])),
-        # a late word of the removed one, about a blob that it still stands listed as owing
+        # The removed member sends a late report about a blob that is still on its list.
         log.entry(ReportHolders(node=NODES[2], sequence=1, gained=(blob_id(count),), lost=())),
     ]
     for entry in entries:
         one.apply([entry])
-    other.apply(entries)  # however entries fall into transactions
+    other.apply(entries)  # The grouping into transactions must not matter.
 
     with one.view() as view:
         left = len(view.owed(NODES[2], limit=count))
@@ -474,7 +480,7 @@ def test_a_long_owed_list_goes_by_and_by(path: Path) -> None:
 
 
 def test_owed_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
-    """Resync and upkeep page through lists of any length and end (design 10)."""
+    """Resync and GC can page through lists of any length to the end."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -502,7 +508,7 @@ def test_owed_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
 
 
 def test_old_forgotten_rows_go_with_new_ones(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The list of forgotten blobs does not grow for ever; every node drops the same rows."""
+    """The list of forgotten blobs is bounded, and every node drops the same rows."""
     monkeypatch.setattr("sos.catalog.store.blob_writer.FORGOTTEN_ENTRIES", 3)
     log = Log()
     store = CatalogStore.create(path, formation())
@@ -519,7 +525,7 @@ def test_old_forgotten_rows_go_with_new_ones(path: Path, monkeypatch: pytest.Mon
 
 # --- damage ---------------------------------------------------------------------------------------
 def test_a_damaged_record_is_never_returned(path: Path) -> None:
-    """P7, P11: LMDB has no checksums; ours name table and key, and the core stops (issue, 6)."""
+    """P7, P11: a checksum failure names the table and key, and the core stops."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -537,7 +543,7 @@ def test_a_damaged_record_is_never_returned(path: Path) -> None:
 
 
 def test_a_damaged_record_stops_apply_with_its_exit_code(path: Path) -> None:
-    """A record that fails its checksum stops the core as an I/O error does (issue, 6)."""
+    """A record with an invalid checksum stops the core as an I/O error does."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -558,7 +564,7 @@ def run_probe(path: Path) -> subprocess.CompletedProcess[str]:
 
 
 def test_the_probe_passes_a_good_catalog_and_changes_nothing(path: Path) -> None:
-    """The first open after a start happens in a child process (faults.md 7)."""
+    """The first open after a start happens in a child process."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -574,7 +580,7 @@ def test_the_probe_passes_a_good_catalog_and_changes_nothing(path: Path) -> None
 
 @pytest.mark.parametrize("damage", ["truncated", "zeroed", "missing", "pointer", "endless"])
 def test_the_probe_finds_damage_in_a_child(path: Path, damage: str) -> None:
-    """On damaged pages LMDB may die of a signal: that must be a child's death, not the core's (faults.md 7)."""
+    """Damaged pages can crash LMDB, which must kill a child process and not the core."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -590,9 +596,10 @@ def test_the_probe_finds_damage_in_a_child(path: Path, damage: str) -> None:
             data.unlink()
         case "pointer":
             (path / "current").write_bytes(b"x")
-        case "endless":  # no map is that large, which passed for a lack of memory at each start
+        case "endless":  # No map can be that large, which must not look like a lack of memory.
             content = bytearray(data.read_bytes())
-            content[136 + 5] = content[4096 + 136 + 5] = 1  # the last page, in both meta pages
+            # The last-page number in both meta pages.
+            content[136 + 5] = content[4096 + 136 + 5] = 1
             data.write_bytes(content)
 
     code = run_probe(path).returncode
@@ -602,7 +609,7 @@ def test_the_probe_finds_damage_in_a_child(path: Path, damage: str) -> None:
 
 # --- snapshots and readers ------------------------------------------------------------------------
 def test_a_snapshot_is_the_catalog_and_becomes_a_new_generation(tmp_path: Path, path: Path) -> None:
-    """P4, P11, P22: a copy has the state, the digests and the remembered results of its index (protocols.md 6)."""
+    """P4, P11, P22: a snapshot has the state, digests and stored results of its index."""
     log = Log()
     leader = CatalogStore.create(path, formation())
     run(leader, log, create_bucket())
@@ -632,7 +639,7 @@ def test_a_snapshot_is_the_catalog_and_becomes_a_new_generation(tmp_path: Path, 
 def test_a_damaged_snapshot_is_refused_and_the_old_generation_stays(
     tmp_path: Path, path: Path
 ) -> None:
-    """A snapshot that fails to load must not be half installed (house style, 8)."""
+    """A snapshot that fails to load must not be partly installed."""
     store = CatalogStore.create(path, formation())
     store.copy_snapshot(tmp_path / "copy")
     os.truncate(tmp_path / "copy", 2 * 4096 + 100)
@@ -647,7 +654,7 @@ def test_a_damaged_snapshot_is_refused_and_the_old_generation_stays(
 
 
 def test_a_crash_before_the_pointer_leaves_the_old_generation(tmp_path: Path, path: Path) -> None:
-    """An install that did not reach the pointer is undone by the next open (protocols.md 6)."""
+    """The next open undoes an install that did not update the pointer."""
     store = CatalogStore.create(path, formation())
     store.copy_snapshot(tmp_path / "copy")
     (path / "2").mkdir()
@@ -660,7 +667,7 @@ def test_a_crash_before_the_pointer_leaves_the_old_generation(tmp_path: Path, pa
 
 
 def test_a_rotten_snapshot_fails_its_scan(tmp_path: Path, path: Path) -> None:
-    """A copy is scanned before it is installed: each record, and the sum over all of them (P11)."""
+    """P11: every record of a snapshot, and their sum, is verified before the install."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket(), put("a", inline_body(1, b"precious bytes")))
@@ -687,7 +694,7 @@ for line in sys.stdin:
 
 
 def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
-    """P14: the log may do now, and then no other fetch would ever remove it."""
+    """P14: the node may now catch up from the log, and no later fetch would remove the file."""
     CatalogStore.create(path, formation()).close()
     (path / "incoming").mkdir()
     (path / "incoming" / "token").write_bytes(b"half a catalog")
@@ -700,7 +707,7 @@ def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
 def test_a_commit_without_memory_blames_no_disk(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: after two ends with 74 a node refuses to start."""
+    """A node refuses to start after two exits with code 74, which is meant for disk faults."""
 
     def refuse(_: object) -> None:
         raise lmdb.MemoryError("mdb_txn_commit: Cannot allocate memory")
@@ -714,7 +721,7 @@ def test_a_commit_without_memory_blames_no_disk(
 
 
 def test_a_copy_needs_no_room_for_free_pages(tmp_path: Path, path: Path) -> None:
-    """A source that asked for that gave no copy, however much was deleted, and no wiped member healed."""
+    """Otherwise a node with a mostly free catalog file could never serve a snapshot."""
     log = Log()
     with closing(CatalogStore.create(path, formation())) as store:
         run(store, log, create_bucket())
@@ -733,7 +740,7 @@ def test_a_copy_needs_no_room_for_free_pages(tmp_path: Path, path: Path) -> None
 
 
 def test_the_generation_that_is_being_installed_is_no_old_one(path: Path) -> None:
-    """P16: old ones are removed in a thread, while the core may install the next."""
+    """P16: a thread removes old generations while the core may be installing the next."""
     with closing(CatalogStore.create(path, formation())) as store:
         coming = path / str(store.generation + 1)
         coming.mkdir()
@@ -743,7 +750,7 @@ def test_the_generation_that_is_being_installed_is_no_old_one(path: Path) -> Non
 
 
 def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Path) -> None:
-    """P8: a view holds at least what was asked for, over a replaced environment too (protocols.md 5.4)."""
+    """P8: a view includes the requested index, even after the environment is replaced."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -777,7 +784,7 @@ def test_a_reader_in_another_process_follows_the_writer(tmp_path: Path, path: Pa
 
 
 def _with_small_body(path: Path, members: int = 3) -> tuple[CatalogStore, bytes, bytes]:
-    """A catalog, and key and value of the row of its one small body."""
+    """Return a catalog, and the key and value of the row of its only inline body."""
     store = CatalogStore.create(path, formation(members))
     log = Log()
     run(store, log, create_bucket(), put("key", inline_body(1, bytes(range(256)) * 12)))
@@ -788,7 +795,7 @@ def _with_small_body(path: Path, members: int = 3) -> tuple[CatalogStore, bytes,
 
 
 def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
-    """Invert bytes of a value in the file, under the open catalog."""
+    """Invert bytes of a value in the file while the catalog is open."""
     rotten = bytearray(value)
     for span in spans:
         rotten[span] = bytes(byte ^ 0xFF for byte in value[span])
@@ -799,7 +806,7 @@ def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
     "span", [slice(2, 3), slice(11, 12), slice(900, 1412)], ids=["checksum", "count", "sector"]
 )
 def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
-    """Scenario 47. Nothing changes that members compare."""
+    """Restoring the row changes no digest."""
     store, row_key, value = _with_small_body(path)
     with store.view() as view:
         digests = view.digests()
@@ -814,7 +821,7 @@ def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
 
 
 def test_a_start_leaves_a_rotten_small_body_to_the_other_members(path: Path) -> None:
-    """Only a start: `sos recover` must not take that catalog for a sound one."""
+    """Only a start tolerates the body. `sos recover` must not consider that catalog intact."""
     store, _, value = _with_small_body(path)
     _overwrite(store, value, slice(900, 901))
     store.close()
@@ -873,7 +880,7 @@ def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> 
 def test_a_row_that_may_not_be_the_original_is_not_put_back(
     path: Path, spans: tuple[slice, ...], count: int
 ) -> None:
-    """A count of another index would free the body too early, or never."""
+    """A reference count from another index would free the body too early or never."""
     store, row_key, value = _with_small_body(path)
     offered = seal(row_key, encode_inline(count, decode_inline(row_key, value)[1]))
     _overwrite(store, value, *spans)
@@ -885,7 +892,7 @@ def test_a_row_that_may_not_be_the_original_is_not_put_back(
 
 
 def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
-    """Gateways ask for what is owed or forgotten every second: rot in the newest body ended their node at once."""
+    """Gateways poll the neighbouring tables every second, which must not stop the node."""
     store, log = CatalogStore.create(path, formation()), Log()
     body = bytes(range(256)) * 12
     run(store, log, create_bucket(), put("key", inline_body(1, body)))
@@ -902,7 +909,7 @@ def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
 
 
 def test_who_asks_for_a_file_passes_a_rotten_small_body(path: Path) -> None:
-    """The sweep, or a member's report of a copy, looked among the small bodies for a forgotten blob, and ended the node."""
+    """The GC and holder reports look up forgotten blobs, and must not trip over inline bodies."""
     store, log = CatalogStore.create(path, formation()), Log()
     body, forgotten = bytes(range(256)) * 12, blob_id(2)
     run(store, log, create_bucket(), put("key", inline_body(1, body)))
@@ -916,7 +923,7 @@ def test_who_asks_for_a_file_passes_a_rotten_small_body(path: Path) -> None:
 
 
 def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path) -> None:
-    """One bit lies between the two tables; who hears that a blob has no row unlinks its file."""
+    """The two table prefixes differ by one bit, and a blob without a row would lose its file."""
     store = CatalogStore.create(path, formation())
     run(store, Log(), create_bucket(), put("key", blob_body(1)))
     write_over(store.file, keys.blob_key(blob_id(1)), keys.INLINE)
@@ -928,7 +935,7 @@ def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path)
 
 
 def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:
-    """P18: A killed reader pins old pages until its slot is cleared (faults.md 7, M54)."""
+    """P18: a killed reader pins old pages until its slot is cleared (M54)."""
     store = CatalogStore.create(path, formation())
     with reading(path) as reader:
         reader.kill()
@@ -939,7 +946,7 @@ def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:
 
 
 def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
-    """Scenario 93: stopped with a view it pins old pages, and the catalog would grow until the disk is full."""
+    """A stopped process with a view pins old pages, so the catalog would fill the disk."""
     store = CatalogStore.create(path, formation())
     stopped = StoppedReaders(os.getpid(), looks_max=2)
     with reading(path) as reader, reading(path) as other:
@@ -958,7 +965,7 @@ def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
 
 
 def test_a_gateway_that_spins_is_killed_but_much_later() -> None:
-    """Scenario 93: it held up the jobs of its node for good. One that is only overloaded gives a sign now and then."""
+    """A spinning gateway blocks its node's jobs. An overloaded one still shows progress."""
     stopped = StoppedReaders(os.getpid(), looks_max=2)
     with subprocess.Popen(
         [sys.executable, "-c", "print(flush=True)\nwhile True: pass"], stdout=subprocess.PIPE
@@ -995,7 +1002,9 @@ def test_what_lmdb_tells_a_reader(
     raised: type[lmdb.Error],
     expected: type[Exception],
 ) -> None:
-    """Damage stops the node, a full table of readers passes, and no request of a client is damage."""
+    """Corruption stops the node, a full reader table does not, and no client input is
+    corruption.
+    """
     CatalogStore.create(path, formation()).close()
     reader = CatalogReader(path)
 
@@ -1017,7 +1026,7 @@ def test_what_lmdb_tells_a_reader(
 def test_a_reader_without_a_descriptor_for_the_pointer_is_asked_again(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 44: after a new generation, requests got 500 and the scrub stopped telling what is damaged."""
+    """A lack of descriptors after a generation change is retryable, and not a 500."""
     CatalogStore.create(path, formation()).close()
     with closing(CatalogReader(path)) as reader:
         monkeypatch.setattr(Path, "read_bytes", failing(errno.EMFILE))
@@ -1037,7 +1046,7 @@ def test_a_reader_of_no_catalog_says_so(path: Path) -> None:
 
 
 def test_a_map_that_another_process_enlarged_is_adopted(path: Path) -> None:
-    """Readers of a map that grew go on (faults.md 7, scenario 95)."""
+    """Readers continue after the map has grown."""
     CatalogStore.create(path, formation()).close()
     script = (
         "import sys, lmdb\n"
@@ -1066,7 +1075,7 @@ def test_a_map_that_another_process_enlarged_is_adopted(path: Path) -> None:
 
 # --- sharp edges ----------------------------------------------------------------------------------
 def test_set_range_trap_is_as_we_know_it(tmp_path: Path) -> None:
-    """Pinned: after a failed set_range the library iterates from the first key (house style, 8)."""
+    """After a failed set_range, the library iterates from the first key."""
     with lmdb.open(str(tmp_path)) as environment, environment.begin(write=True) as transaction:
         transaction.put(b"a", b"1")
         cursor = transaction.cursor()
@@ -1077,7 +1086,7 @@ def test_set_range_trap_is_as_we_know_it(tmp_path: Path) -> None:
 
 
 def test_pages_at_the_end_of_the_database_end(path: Path) -> None:
-    """No pager of ours starts again at the first row (faults.md 7)."""
+    """Paging never restarts at the first row."""
     store = CatalogStore.create(path, formation())
 
     with store.view() as view:
@@ -1089,7 +1098,7 @@ def test_pages_at_the_end_of_the_database_end(path: Path) -> None:
 
 
 def test_describe_names_table_and_key() -> None:
-    """A person must find the damaged record."""
+    """An operator must be able to find the damaged record."""
     assert keys.describe(keys.blob_key(blob_id(5))) == (
         "catalog table blobs, key 00000000000000010000000000000005"
     )
@@ -1097,7 +1106,7 @@ def test_describe_names_table_and_key() -> None:
 
 
 def test_a_create_bucket_command_has_one_encoding() -> None:
-    """The encoding is canonical: equal values, equal bytes (house style, 7)."""
+    """The encoding is canonical: equal values have equal bytes."""
     command = CreateBucket(access_key=ROOT, bucket="b", created_ms=1)
 
     assert encode_command(command) == encode_command(
@@ -1106,7 +1115,7 @@ def test_a_create_bucket_command_has_one_encoding() -> None:
 
 
 def test_stored_results_carry_their_index(path: Path) -> None:
-    """The commit index of an answer is the log index of its entry."""
+    """The commit index of a result is the log index of its entry."""
     log = Log()
     store = CatalogStore.create(path, formation())
     run(store, log, create_bucket())
@@ -1118,7 +1127,7 @@ def test_stored_results_carry_their_index(path: Path) -> None:
 
 
 def test_a_reader_never_answers_from_less(path: Path) -> None:
-    """P8: A view that is behind is an error, not an old answer (design 6)."""
+    """P8: a view that is behind raises an error instead of returning stale data."""
     CatalogStore.create(path, formation()).close()
     reader = CatalogReader(path)
 
@@ -1144,7 +1153,7 @@ def test_a_reader_never_answers_from_less(path: Path) -> None:
 def test_a_shortage_in_lmdb_is_no_damage(
     path: Path, monkeypatch: pytest.MonkeyPatch, call: str, error: Exception
 ) -> None:
-    """Scenarios 44, 45: a sound member came back empty for it, or ended as after a bug."""
+    """A shortage must neither wipe a healthy member nor be reported as a bug."""
     with closing(CatalogStore.create(path, formation())) as store:
         store.copy_snapshot(path / "copy")
 
@@ -1159,7 +1168,7 @@ def test_a_shortage_in_lmdb_is_no_damage(
 
 
 def test_a_thread_that_cannot_be_had_is_a_shortage() -> None:
-    """Scenario 45: the first one of the core's pool starts for a copy of the catalog."""
+    """The core starts the first thread of its pool for a snapshot, and that can fail."""
     before = threading.stack_size(1 << 62)
     try:
         with pytest.raises(RuntimeError) as raised:

@@ -1,4 +1,4 @@
-"""Rules and rows of multipart uploads (s3.md 7): what apply decides, and that nothing is left behind."""
+"""The rules and rows of multipart uploads, including that no rows are leaked."""
 
 from __future__ import annotations
 
@@ -147,7 +147,7 @@ class Catalog:
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Iterator[Catalog]:
-    """After the test every row agrees with every counter, and the sums with the rows."""
+    """A catalog that is audited after the test."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
     catalog = Catalog(store, Log())
     run(store, catalog.log, create_bucket())
@@ -161,7 +161,7 @@ def big(number: int) -> Body:
 
 
 def test_complete_makes_one_object_of_the_listed_parts(catalog: Catalog) -> None:
-    """P5, P14: Bytes stay where they are; parts that are not listed are forgotten with the upload."""
+    """P5, P14: no bytes move, and unlisted parts are released."""
     upload = catalog.create()
     for number in (1, 3, 7):
         assert isinstance(catalog.part(upload, number, big(number)), Stored)
@@ -190,7 +190,7 @@ def test_complete_makes_one_object_of_the_listed_parts(catalog: Catalog) -> None
 
 
 def test_parts_stand_in_the_order_of_their_numbers(catalog: Catalog) -> None:
-    """P5: the object is what the list says, whichever part came first (S3 API: CompleteMultipartUpload)."""
+    """P5: the part list defines the object, regardless of the order of arrival."""
     upload = catalog.create()
     catalog.part(upload, 2, inline_body(2, b"tail"))
     catalog.part(upload, 1, big(1))
@@ -206,7 +206,7 @@ def test_parts_stand_in_the_order_of_their_numbers(catalog: Catalog) -> None:
 
 @pytest.mark.parametrize("ends_by", ["overwrite", "copy", "delete", "abort", "bucket"])
 def test_the_bytes_of_parts_go_with_what_named_them(catalog: Catalog, ends_by: str) -> None:
-    """Nothing is left behind: no part, no manifest, no reference (P14)."""
+    """P14: no part, manifest or reference is left behind."""
     upload = catalog.create()
     catalog.part(upload, 1, big(1))
     catalog.part(upload, 1, big(2))  # the same part again
@@ -237,7 +237,7 @@ def test_the_bytes_of_parts_go_with_what_named_them(catalog: Catalog, ends_by: s
 
 
 def test_many_parts_are_let_go_with_the_entries_that_follow(catalog: Catalog) -> None:
-    """Ten thousand in one entry would stop every node: some go with each, and all go in the end."""
+    """Releasing 10,000 parts in one entry would stall every node, so each entry releases some."""
     upload, count = catalog.create(), PARTS_RELEASED_MAX * 2 + 10
     for number in range(1, count + 1):
         catalog.part(upload, number, big(number))
@@ -252,7 +252,7 @@ def test_many_parts_are_let_go_with_the_entries_that_follow(catalog: Catalog) ->
 
 
 def test_what_ended_is_answered_the_same_for_a_day(catalog: Catalog) -> None:
-    """Complete and Abort again; later the upload is unknown (s3.md 7)."""
+    """A repeated Complete or Abort gets the same result. After a day, the upload is unknown."""
     upload = catalog.create()
     catalog.part(upload, 1, None)
     first = catalog.complete(upload, 1)
@@ -281,7 +281,7 @@ def test_a_part_of_another_upload_or_key_changes_nothing(catalog: Catalog) -> No
 
 
 def test_a_refused_list_leaves_the_upload_as_it_was(catalog: Catalog) -> None:
-    """Each fault names its part."""
+    """Each rejection names the faulty part."""
     upload = catalog.create()
     catalog.part(upload, 1, inline_body(1, b"small"))
     catalog.part(upload, 2, big(2))
@@ -296,7 +296,7 @@ def test_a_refused_list_leaves_the_upload_as_it_was(catalog: Catalog) -> None:
 
 
 def test_a_copy_of_parts_brings_its_own_bytes(catalog: Catalog) -> None:
-    """Parts are never shared: a copy that brings none is told so, and nothing changes (s3.md 1.1.6)."""
+    """Parts are never shared, so a copy without its own body is rejected."""
     upload = catalog.create()
     catalog.part(upload, 1, big(1))
     catalog.complete(upload, 1)
@@ -306,7 +306,7 @@ def test_a_copy_of_parts_brings_its_own_bytes(catalog: Catalog) -> None:
 
 
 def test_uploads_of_long_keys_are_listed_in_order(catalog: Catalog) -> None:
-    """Keys longer than a piece lie in deeper nodes, here as for objects."""
+    """As for objects, keys longer than a piece are stored in deeper nodes."""
     keys = sorted(["a", "k" * 400, "k" * 401, "k" * 1024, "k" * 800 + "z", "z"])
     uploads = {key: catalog.create(key) for key in keys}
     with catalog.store.view() as view:
@@ -322,7 +322,7 @@ def test_uploads_of_long_keys_are_listed_in_order(catalog: Catalog) -> None:
 
 
 def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalog) -> None:
-    """A client that begins the same upload again and again: 5,000 of them held every core for six seconds."""
+    """Removing thousands of uploads of one key must take linear time."""
     count = 300
     for _ in range(count):
         catalog.create()
@@ -336,7 +336,7 @@ def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalo
 def test_abandoned_uploads_end_at_once_and_go_with_the_entries_that_follow(
     catalog: Catalog,
 ) -> None:
-    """Fifty thousand in one entry cost an election. A new bucket of the same name has none of them."""
+    """Removing them in one entry would stall apply. A recreated bucket does not inherit them."""
     keys = ["a"] * UPLOADS_DROPPED_MAX + ["a", "k" * 900, "k"]
     uploads = [catalog.create(key) for key in keys]
     catalog.part(uploads[0], 1, big(1), key="a")
@@ -365,7 +365,7 @@ def test_abandoned_uploads_end_at_once_and_go_with_the_entries_that_follow(
 
 
 def test_abandoned_uploads_of_one_key_cost_one_write_of_its_row(catalog: Catalog) -> None:
-    """It lists them all: written anew for each, with 50,000 every entry held every core for 0.4 s."""
+    """That row lists all uploads of the key, so rewriting it for each one would stall apply."""
     for _ in range(UPLOADS_DROPPED_MAX + 1):
         catalog.create()
     catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True))
@@ -374,11 +374,12 @@ def test_abandoned_uploads_of_one_key_cost_one_write_of_its_row(catalog: Catalog
 
     rows_written = catalog.store.held_bytes // PAGE_BYTES
     catalog.store.commit()
-    assert rows_written == UPLOADS_DROPPED_MAX + 2  # that row goes, and comes back shorter
+    # That row is deleted and then written in a shorter form.
+    assert rows_written == UPLOADS_DROPPED_MAX + 2
 
 
 def test_a_complete_that_is_refused_reads_no_more_parts_than_it_lists(catalog: Catalog) -> None:
-    """It can be sent again and again: 64 short ones for an upload of 10,000 parts held every core for four seconds."""
+    """A client can resend a short list indefinitely, so its cost must not depend on all parts."""
     count, upload = 500, catalog.create()
     for number in range(1, count + 1):
         catalog.part(upload, number, None)
