@@ -180,9 +180,7 @@ def test_demo_prints_what_works_and_cleans_up() -> None:
             in subprocess.run(status.split(), cwd=REPOSITORY, capture_output=True, text=True).stdout
         )
 
-        core = next(
-            pid for pid in child_pids(demo.process.pid) if "sos.node.core_main" in command_line(pid)
-        )
+        core = next(pid for pid in child_pids(demo.process.pid) if "sos.core" in command_line(pid))
         os.kill(core, signal.SIGKILL)
         demo.read_until("starting it again")
         children = child_pids(demo.process.pid)
@@ -236,7 +234,7 @@ def test_a_walk_that_kills_a_node_ends_its_wait_for_room(tmp_path: Path) -> None
         control.kill(1)
         control.finish(0)
 
-    with supervision._waker, supervision._wakee, ThreadPoolExecutor(1) as pool:
+    with supervision._wake_writer, supervision._wake_reader, ThreadPoolExecutor(1) as pool:
         pool.submit(walk)
         supervision.run()
 
