@@ -12,7 +12,7 @@ from rich.console import Console
 
 from sos.cli.commands import sos
 from sos.cli.demo_examples import show_endpoints
-from sos.cli.doctor import _settings
+from sos.cli.doctor import diagnose
 from sos.cli.options import admin_option
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.config.cluster_key import plain_key
@@ -240,7 +240,8 @@ def test_dependent_defaults_survive_config_check(flags, expected):
 def test_doctor_compares_only_settings_that_members_report():
     def notes(*reports):
         members = [{"name": f"n{i}", "settings": one} for i, one in enumerate(reports, 1)]
-        return [finding.what for finding in _settings({"members": members})]
+        findings = diagnose({"cluster_id": "00", "node": "n1@0", "members": members})
+        return [finding.what for finding in findings if "differ in" in finding.what]
 
     def report(**flags):
         return common_settings(config(**flags).s3)
