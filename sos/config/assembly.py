@@ -64,7 +64,7 @@ class Draft:
         return not self.given[section].get(name) and f"{section}.{name}" not in self.invalid_keys
 
 
-def assemble(draft: Draft, *, cores: int) -> Config | None:
+def build_config(draft: Draft, *, cores: int) -> Config | None:
     """Build the configuration. Returns None if ``draft.problems`` is not empty afterwards."""
     node = _assemble_node(draft, cores=cores)
     # A cluster of one needs no cluster key until another node joins it.

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from sos.base.errors import StartRefused
 from sos.base.text_input import decode_text, trim
-from sos.config.assembly import Draft, assemble
+from sos.config.assembly import Draft, build_config
 from sos.config.model import SETTINGS
 from sos.config.model import Config as Config  # moved
 from sos.config.model import NodeConfig as NodeConfig  # moved
@@ -75,7 +75,7 @@ def load(
         _read_file(file, draft)
     _read_environment(environment, draft)
     _read_flags(flags, draft)
-    config = assemble(draft, cores=cores or usable_cpus())
+    config = build_config(draft, cores=cores or usable_cpus())
     if draft.problems or config is None:
         raise ConfigProblems(draft.problems)
     return config
