@@ -1,4 +1,4 @@
-"""The types that the users of Raft see; whoever needs an interface declares it here (StateMachine, Links). Pure."""
+"""The public types of the Raft package and the interfaces that its owner implements. Pure."""
 
 from __future__ import annotations
 
@@ -22,11 +22,13 @@ from sos.base.limits import (
 )
 from sos.base.values import value
 
-NodeId: TypeAlias = str  # "name@incarnation" (protocols.md 1)
+NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/formation.md, Node identity)
 
 
 class EntryKind(Enum):
-    """What a log entry carries; the value is the first byte of its payload. A NO_OP has none."""
+    """The type of a log entry. The value is the first byte of the payload; a no-op has no
+    payload.
+    """
 
     NOOP = 0
     OPERATIONS = 1
@@ -35,7 +37,7 @@ class EntryKind(Enum):
 
 @value()
 class LogEntry:
-    """A committed entry. ``payload`` includes its kind byte; that of a NO_OP is empty."""
+    """A committed entry. ``payload`` includes the kind byte, and is empty for a no-op."""
 
     index: int
     term: int
@@ -43,12 +45,12 @@ class LogEntry:
     payload: bytes
 
 
-# Command, index, term: what the library reads by position.
+# (command, index, term). PySyncObj reads the fields by position.
 Entry: TypeAlias = tuple[bytes, int, int]
 
 
 class Log(Protocol):
-    """What the engine needs of the journal beyond the library's own interface."""
+    """The journal methods that this package uses, some of them shared with PySyncObj."""
 
     @property
     def first_index(self) -> int: ...
@@ -72,40 +74,48 @@ class Log(Protocol):
 
 
 class StateMachine(Protocol):
-    """What the log is applied to. Any exception out of it stops the process."""
+    """The state that committed entries are applied to. An exception from it stops the process."""
 
     def applied(self) -> tuple[int, int]:
-        """(index, term) of the last entry whose effects are in the state."""
+        """Return (index, term) of the last entry whose effects are in the state."""
         ...
 
     def apply(self, entries: Sequence[LogEntry], /, *, hold: bool = False) -> Sequence[object]:
-        """Apply ``entries`` in one transaction that also stores (index, term) of the last.
+        """Apply ``entries`` in one transaction that also stores (index, term) of the last entry.
 
-        ``hold``: the transaction stays open for more, and nothing of it shows before ``commit``.
-        Returns: one result per entry, also for NO_OPs. They follow from the log alone, so they are final before
-        the commit: after a crash the entries are applied again, with the same results.
+        With ``hold``, the transaction stays open for more entries, and readers see none of it
+        before ``commit``.
+
+        Returns one result per entry, including no-ops. Results depend only on the log, so they are
+        final before the commit: after a crash the entries are applied again with the same results.
         """
         ...
 
     @property
     def held_bytes(self) -> int:
-        """About how much the transaction that is held writes to the disk at its end, 0 if there is none."""
+        """The approximate bytes that committing the open transaction writes, or 0 if none is
+        open.
+        """
         ...
 
     def commit(self) -> None:
-        """End the transaction that is held, if any: ``applied`` and all reads show it from now on."""
+        """Commit the open transaction, if any, which makes it visible to ``applied`` and to
+        reads.
+        """
         ...
 
 
 class Links(Protocol):
-    """Authenticated connections to peers; at most one per peer is live."""
+    """Authenticated connections to peers, at most one per peer."""
 
     def send(self, peer: NodeId, frame: bytes, /) -> bool:
-        """Queue a frame, in order, within the present connection; False: it certainly will not go."""
+        """Queue a frame in order on the current connection. False means that it will not be
+        sent.
+        """
         ...
 
     def flush(self) -> None:
-        """Let what is queued leave now: what follows keeps this thread busy."""
+        """Send the queued frames now, because the caller is about to block the thread."""
         ...
 
 
@@ -153,17 +163,17 @@ class RaftListener:
 
 
 class RefusedReason(Enum):
-    """Why a proposal has certainly no effect, now or later."""
+    """The reason why a proposal was not applied and never will be."""
 
     NOT_LEADER = "not_leader"
     QUEUE_FULL = "queue_full"
-    DISCARDED = "discarded"  # another leader's entry took its place in the log
-    MEMBERS_RULE = "members_rule"  # a member list that the rules forbid (protocols.md 3)
+    DISCARDED = "discarded"  # Another leader's entry replaced it in the log.
+    MEMBERS_RULE = "members_rule"  # ``check_change`` rejected the member list.
 
 
 @value()
 class Applied:
-    """Durable on a majority and applied here; ``result`` is what the state machine returned."""
+    """The proposal is durable on a quorum and applied here. ``result`` is the state machine's."""
 
     index: int
     term: int
@@ -172,14 +182,14 @@ class Applied:
 
 @value()
 class Refused:
-    """Certainly not applied, ever: safe to propose again."""
+    """The proposal was not applied and never will be, so proposing it again is safe."""
 
     reason: RefusedReason
 
 
 @value()
 class Unknown:
-    """Perhaps applied, perhaps later: only the same request id may be proposed again."""
+    """The proposal may be applied, now or later. A retry must use the same request id."""
 
 
 ProposeOutcome: TypeAlias = Applied | Refused | Unknown
@@ -188,7 +198,9 @@ BarrierDone: TypeAlias = Callable[[int | None], None]
 
 
 class LogDetached(StartRefused):
-    """Journal and state machine do not belong together: come back as a wiped member (protocols.md 1.2)."""
+    """The journal does not continue the state machine, so the node must rejoin as a wiped
+    member.
+    """
 
     def __init__(self, message: str) -> None:
         super().__init__(message, exit_code=EXIT_DAMAGE)
@@ -196,7 +208,7 @@ class LogDetached(StartRefused):
 
 @value()
 class RaftSettings:
-    """Times in seconds and bounds; tests make them small."""
+    """Timeouts and limits of a Raft node. Tests use small values."""
 
     election_s_min: float = ELECTION_S_MIN
     election_s_max: float = ELECTION_S_MAX
@@ -206,26 +218,33 @@ class RaftSettings:
     commit_s_max: float = COMMIT_S_MAX
     batch_bytes: int = RAFT_BATCH_BYTES
     unacked_bytes_max: int = PEER_UNACKED_BYTES_MAX
-    # Of old entries for one peer in one turn: 0.8 ms of the leader's loop.
+    # The largest append for one peer in one tick. It costs the leader's loop about 0.8 ms.
     part_bytes: int = 512 * KIB
-    part_rest_s: float = 0.003  # between two parts for one that can wait: clients need the leader
-    learner_rest_s: float = 0.02  # the same for a learner: about the time in which it applies one
+    # The pause between appends to a lagging peer that the quorum does not need. It leaves the
+    # leader time for clients.
+    part_rest_s: float = 0.003
+    # The same pause for a learner, which needs about this long to apply one append.
+    learner_rest_s: float = 0.02
     proposals_max: int = PROPOSALS_QUEUED_MAX
-    apply_entries_max: int = 1024  # one turn of apply; more would silence the tick
+    # The most entries applied in one tick. More would delay heartbeats.
+    apply_entries_max: int = 1024
     apply_bytes_max: int = RAFT_BATCH_BYTES
-    held_bytes_max: int = 64 * MIB  # written by one commit while more entries are waiting
-    apply_gather_s: float = 0.0  # so long applied entries may wait for more to share a commit
-    # Free bytes below which a node takes no entries but a term's first, and neither votes nor hears of a new term: whatever
-    # needs the disk waits for space instead of ending the process. 0: it is never asked.
+    # While a backlog is applied, the transaction is committed when it reaches this size.
+    held_bytes_max: int = 64 * MIB
+    # How long applied entries may wait for later ones to share a transaction.
+    apply_gather_s: float = 0.0
+    # Below ``entry_room_bytes`` of free space, a node accepts no entry except the first of a term.
+    # Below ``vote_room_bytes``, it neither votes nor adopts a new term. The node thus waits for
+    # space instead of stopping on a failed write. 0 disables the check.
     entry_room_bytes: int = 0
     vote_room_bytes: int = 0
-    # A leader without quorum must not fill the log.
+    # Keeps a leader without a quorum from filling the log.
     uncommitted_entries_max: int = 2 * PROPOSALS_QUEUED_MAX
 
 
 @value()
 class PeerStatus:
-    """One peer as this node sees it; ``match_index`` and ``heard_s_ago`` are known to a leader only."""
+    """This node's view of one peer. Only a leader knows ``match_index`` and ``heard_s_ago``."""
 
     node: NodeId
     voter: bool

@@ -14,7 +14,7 @@ from sos.raft.messages import Append
 
 
 class LogView(Protocol):
-    """Index range and terms of the log as it is now."""
+    """The index range and terms of a log."""
 
     @property
     def first_index(self) -> int: ...
@@ -25,21 +25,21 @@ class LogView(Protocol):
 
 @value(kw_only=False)
 class Rejected:
-    """The entry before does not match: the leader has to go back."""
+    """The preceding entry does not match, so the leader must retry from an earlier index."""
 
 
 @value(kw_only=False)
 class Matched:
-    """All of it is in the log already, up to ``last_index``."""
+    """The log already has all of the entries, up to ``last_index``."""
 
     last_index: int
 
 
 @value(kw_only=False)
 class Fresh:
-    """The log ends at, or differs after, the entry before command number ``skip``.
+    """The log has the first ``skip`` commands of the append, and the rest are new.
 
-    ``cuts``: entries of the log from that index on are replaced.
+    ``cuts`` is True if the new entries replace conflicting ones.
     """
 
     skip: int
@@ -51,7 +51,9 @@ class Fresh:
 
 @value(kw_only=False)
 class WouldCutCommitted:
-    """A committed entry would be replaced: somewhere the protocol is broken, so stop."""
+    """The append would replace a committed entry. Raft's guarantees are broken, so the node
+    stops.
+    """
 
     index: int
 
@@ -60,7 +62,9 @@ Verdict: TypeAlias = Rejected | Matched | Fresh | WouldCutCommitted
 
 
 def judge_append(log: LogView, commit_index: int, message: Append) -> Verdict:
-    """Compare ``message`` with the log (Raft dissertation 3.5: delete only on a *conflicting* entry)."""
+    """Compare ``message`` with the log. Only a conflicting entry truncates (Raft dissertation
+    3.5).
+    """
     first, last = log.first_index, log.last_index
     prev = message.prev_index
     if prev < first or prev > last or log.term_at(prev) != message.prev_term:

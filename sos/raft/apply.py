@@ -1,7 +1,8 @@
-"""From committed to applied: bounded batches, answered at once, in transactions that gather for a moment.
+"""Applies committed entries to the state machine in bounded batches that share a transaction.
 
-An entry that is committed in the log has its result as soon as the state machine worked it out, so proposers do
-not wait for the state machine's own commit. Reads do: ``applied_index`` rises with that commit.
+The result of a committed entry is final as soon as the state machine has computed it, so proposers
+do not wait for the state machine's transaction to commit. Readers do wait, because
+``applied_index`` advances only with that commit.
 """
 
 from __future__ import annotations
@@ -20,18 +21,22 @@ from sos.raft.engine import COMMAND, NO_OP, SosRaft
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
 
-# Bytes do not tell how long entries take, and the heartbeats wait meanwhile.
+# The time limit for applying in one tick. Entry sizes do not predict the time, and heartbeats wait
+# meanwhile.
 _TURN_S: Final = 0.05
-_RUN_BYTES: Final = 16 * KIB  # between two looks at the clock
-_RUN_ENTRIES: Final = 4  # likewise: even an empty one goes on with what earlier ones left to do
-# A newcomer commits after so much work, or after so many times what its last commit took: all who share its disk wait
-# for each, and a slow disk must not keep it behind for ever (docs/decisions/0101).
+_RUN_BYTES: Final = 16 * KIB  # The most bytes applied between two checks of the clock.
+# The most entries applied between two checks. Even an empty entry continues work that earlier
+# entries deferred.
+_RUN_ENTRIES: Final = 4
+# A learner commits its transaction after this much work, because a large commit stalls every
+# process on the same disk. On a slow disk it works for a multiple of its last commit's duration
+# instead, so that it still catches up.
 _NEWCOMER_WORK_S: Final = 0.005
 _NEWCOMER_WORK_TIMES: Final = 2
 
 
 class Applying:
-    """Brings committed entries to the state machine, each exactly once."""
+    """Applies each committed entry to the state machine exactly once."""
 
     def __init__(
         self,
@@ -48,13 +53,7 @@ class Applying:
         has_room: Callable[[], bool],
         is_laborious: Callable[[bytes], bool],
     ) -> None:
-        """``flush_results``: what proposers were told leaves this process now, not at the end of the loop's turn.
-
-        ``has_room``: whether the state machine's disk takes more now; asked only when that is needed.
-
-        ``is_laborious``: whether a payload takes longer to apply than a commit does. Such an entry is not gathered with later
-        ones: the next reader would wait for all of that work.
-        """
+        """``flush_results``, ``has_room`` and ``is_laborious`` come from the ``RaftListener``."""
         self._core = core
         self._log = log
         self._machine = machine
@@ -66,17 +65,18 @@ class Applying:
         self._flush_results = flush_results
         self._has_room = has_room
         self._is_laborious = is_laborious
-        self._seen_index = 0  # of the last entry that was asked whether it is
-        # In the state machine's open transaction, unless that is applied already.
+        self._seen_index = 0  # The last index that was checked for being slow to apply.
+        # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
-        # When what is not applied yet is committed at the latest.
+        # The deadline for committing the entries that are not applied yet.
         self._commit_at_s: float | None = None
-        self._enough_at_s = inf  # when the open transaction ends, however many entries wait
-        self._commit_s = 0.0  # how long the last one took
-        self._wanted: deque[int] = deque()  # somebody waits until these are applied; ascending
+        self._enough_at_s = inf  # The deadline for the open transaction, even if a backlog remains.
+        self._commit_s = 0.0  # The duration of the last commit.
+        # Indexes that readers are waiting for, in ascending order.
+        self._wanted: deque[int] = deque()
 
     def want(self, index: int) -> None:
-        """Somebody waits for ``index``, which is not applied yet: it is not gathered with later ones."""
+        """Commit as soon as ``index`` is applied, because a reader is waiting for it."""
         wanted = self._wanted
         if not wanted or index > wanted[-1]:
             wanted.append(index)
@@ -86,7 +86,7 @@ class Applying:
     def turn(self) -> bool:
         """Apply a bounded number of entries, answer their proposers, and commit if that is due.
 
-        Returns: whether the followers should hear of the commit index now.
+        Returns whether the followers should be sent the commit index now.
         """
         core = self._core
         commit_index, applied = core.commit_index(), core.applied_index()
@@ -94,12 +94,13 @@ class Applying:
             return False
         held, leads = max(self._held_index, applied), core.is_leader()
         is_due = self._is_due(commit_index - applied) or self._finds_labour(held, commit_index)
-        # of a follower nobody waits for results
+        # No proposer waits for a follower's results, so a follower applies only when a commit is
+        # due.
         is_news = commit_index > held and (leads or is_due)
         if not (is_news or is_due):
             return False
         if not self._has_room():
-            if held > applied:  # it had room before
+            if held > applied:  # The open transaction passed the space check earlier.
                 self._commit(held)
             return False
         if is_news:
@@ -109,21 +110,23 @@ class Applying:
             is_due = is_due or bool(self._wanted)
             if held < commit_index:
                 self._wake()
-                # what comes next shares the commit, and its sync, unless somebody waits for what is there
+                # The next batch shares this commit and its sync, unless a reader waits for this
+                # batch.
                 is_due = self._is_enough() or (bool(self._wanted) and self._wanted[0] <= held)
         if is_due:
             if is_news and leads:
                 self._flush_results()
             self._commit(held)
             if not leads and held < commit_index:
-                # a backlog: new pages for the next part cost more than all that is done with them
+                # In a backlog, allocating new page cache for the next batch costs more than
+                # applying it, so release the pages that were just used.
                 self._log.forget_cached(held)
-                self._commit_at_s = -inf  # the rest has gathered already
-        # with nothing on its way, no append would tell the followers before the next heartbeat
+                self._commit_at_s = -inf  # The remaining entries have already waited.
+        # With no append in flight, followers would learn of the commit only at the next heartbeat.
         return is_news and leads and self._log.last_index == commit_index
 
     def _work_s(self) -> float:
-        """For how long entries of a backlog share a transaction."""
+        """How long the entries of a backlog may share one transaction."""
         if self._core.is_leader() or not self._membership.is_newcomer:
             return inf
         return max(_NEWCOMER_WORK_S, _NEWCOMER_WORK_TIMES * self._commit_s)
@@ -143,14 +146,14 @@ class Applying:
         self._membership.applied(held)
 
     def _apply_from(self, first: int, commit_index: int) -> int:
-        """Apply entries from ``first`` on in the open transaction; the index of the last."""
-        self._log.sync()  # nothing is applied or answered before the own copy is durable
+        """Apply entries from ``first`` on in the open transaction, and return the last index."""
+        self._log.sync()  # Nothing is applied or answered before the local log is durable.
         settings = self._settings
         stop = min(commit_index + 1, first + settings.apply_entries_max)
         applied_bytes = 0
         ends_s = min(self._clock.monotonic() + _TURN_S, self._enough_at_s)
         while True:
-            # No more than is applied: the next turn would read the rest again.
+            # Read only what is applied now, because the next tick would read the rest again.
             entries = self._log.read_entries(first, min(stop - first, _RUN_ENTRIES), _RUN_BYTES)
             run_bytes = sum([len(entry[0]) for entry in entries])
             if applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max:
@@ -165,16 +168,19 @@ class Applying:
         log_entries = [_log_entry(entry) for entry in entries]
         results = self._machine.apply(log_entries, hold=True)
         for entry in log_entries:
-            if entry.kind is EntryKind.MEMBERS:  # who acts on a list finds it in the catalog
+            # Code that reacts to a new member list reads it from the catalog, so commit it
+            # promptly.
+            if entry.kind is EntryKind.MEMBERS:
                 self.want(entry.index)
         if len(results) != len(entries):
             raise FatalStop("the state machine lost count of its entries", exit_code=EXIT_BUG)
         self._proposals.answer(entries, results)
 
     def _is_due(self, count: int) -> bool:
-        """Whether ``count`` entries that are not applied yet are to be committed now.
+        """Whether to commit the ``count`` unapplied entries now.
 
-        Somebody waits for one of them, they are enough, or the first of them waited for ``apply_gather_s``.
+        A commit is due if a reader is waiting, the batch is full, or the oldest entry has waited
+        for ``apply_gather_s``.
         """
         settings, now = self._settings, self._clock.monotonic()
         if self._commit_at_s is None:
@@ -182,7 +188,7 @@ class Applying:
         return bool(self._wanted) or count >= settings.apply_entries_max or now >= self._commit_at_s
 
     def _finds_labour(self, held: int, commit_index: int) -> bool:
-        """Whether an entry that was committed since the last look is laborious."""
+        """Whether an entry that was committed since the last check is slow to apply."""
         seen = max(self._seen_index, held)
         if seen >= commit_index:
             return False

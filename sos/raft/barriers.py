@@ -11,12 +11,14 @@ from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
 from sos.raft.read_index import BarrierQuestions, LocalBarrier, ReadRounds, RemoteBarrier
 
-AGAIN_S: Final = 0.25  # a question or round without an answer is repeated after this
+AGAIN_S: Final = 0.25  # An unanswered request or round is repeated after this time.
 PAUSE_S: Final = 0.02
 
 
 class Barriers:
-    """Everybody who waits is answered once: with an index, or at the deadline with None."""
+    """Serves read barriers. Each caller is answered once: with an index, or with None on
+    timeout.
+    """
 
     def __init__(
         self,
@@ -47,7 +49,7 @@ class Barriers:
         self._questions.add(LocalBarrier(done, deadline_s))
 
     def turn(self) -> None:
-        """Ask what is to be asked; answer what is confirmed."""
+        """Send the requests that are due, and answer the barriers that are confirmed."""
         if not self.are_waiting:
             return
         core, questions, rounds = self._core, self._questions, self._rounds
@@ -69,12 +71,15 @@ class Barriers:
                 self._send(leader, m.BarrierAsk(seq, core.term()))
 
     def _turn_rounds(self) -> None:
-        """The leader's part: begin a round if one is due, and end those that a majority confirmed."""
-        # First, too: the next round waits for the end of this one, and no further peer may answer.
+        """On the leader, start a round if one is due and finish the rounds that a quorum
+        confirmed.
+        """
+        # Finish rounds first: the next round cannot start before that, and no further reply may
+        # arrive to trigger it.
         self._answer_confirmed()
         core, rounds = self._core, self._rounds
         term = core.term()
-        # Before that, acknowledged entries may lie above our commit index.
+        # Until an entry of this term commits, acknowledged entries may lie above the commit index.
         if core.own_term_committed():
             seq = rounds.begin(
                 now_s=self._clock.monotonic(), term=term, commit_index=core.commit_index()
@@ -96,13 +101,13 @@ class Barriers:
                     self._send(waiter.node, m.BarrierAnswer(waiter.seq, term, index))
 
     def confirmed_by(self, peer: str, answer: m.ReadAnswer) -> None:
-        """A peer stands by our term, after the question."""
+        """Count a peer's confirmation that it is still in this leader's term."""
         if answer.is_current and answer.term == self._core.term() and self._core.is_leader():
             self._rounds.answered(peer, answer.seq, answer.term)
             self._turn_rounds()
 
     def asked_by(self, peer: str, ask: m.BarrierAsk) -> None:
-        """A peer takes us for the leader; that alone may be the majority it asks for (``reads.py``)."""
+        """Handle a follower's request, which itself confirms the term and may complete a quorum."""
         core, membership = self._core, self._membership
         if core.own_term_committed() and self._rounds.is_confirmed(
             ask.term == core.term(), {peer}, membership.voters, membership.self_id
@@ -114,19 +119,19 @@ class Barriers:
         self.turn()
 
     def answered(self, answer: m.BarrierAnswer) -> None:
-        """The leader's answer to our question."""
+        """Handle the leader's reply to this node's request."""
         if answer.index == 0:
             self._questions.unanswered(answer.seq, now_s=self._clock.monotonic())
             return
         for waiter in self._questions.answered(answer.seq):
             waiter.done(answer.index)
-        self.turn()  # those who came meanwhile share the next question
+        self.turn()  # Barriers that arrived meanwhile share the next request.
 
     def leader_is_gone(self) -> None:
         self._questions.put_back()
 
     def sweep(self, now: float) -> None:
-        """End what waits too long."""
+        """Fail the barriers whose deadline has passed."""
         if not self.are_waiting:
             return
 
@@ -138,7 +143,7 @@ class Barriers:
                 waiter.done(None)
 
     def close(self) -> None:
-        """Answer everybody."""
+        """Fail all pending barriers."""
         for waiter in [*self._rounds.take_all(), *self._questions.take_all()]:
             if isinstance(waiter, LocalBarrier):
                 waiter.done(None)

@@ -1,4 +1,8 @@
-"""Elections around the core's own: pre-vote, stickiness, votes counted once, and hand-overs."""
+"""Adds pre-vote, leader stickiness, vote deduplication and leadership transfer to elections.
+
+Without pre-vote and stickiness, any higher term deposes a healthy leader, and a node with one
+broken connection disrupts the cluster indefinitely (Raft dissertation 9.6 and 4.2.3).
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from sos.raft.pre_vote import PreVoteRound, grants_pre_vote
 
 
 class Candidacy:
-    """Decides when this node campaigns, and answers those who would."""
+    """Decides when this node campaigns, and answers other candidates."""
 
     def __init__(
         self,
@@ -37,18 +41,19 @@ class Candidacy:
         self._round = PreVoteRound(round_s=settings.election_s_min, resend_s=settings.heartbeat_s)
         self._votes: set[NodeId] = set()
         self._votes_term = 0
-        self._now_term: int | None = None  # of the leader that asked for an election at once
+        # The term of the leader that asked this node to campaign at once, if any.
+        self._now_term: int | None = None
 
     def log_end(self) -> tuple[int, int]:
-        """(term, index) of the last entry, in the order of "up to date"."""
+        """(term, index) of the last entry. A more up-to-date log compares greater."""
         last = self._log.last_index
         return self._log.term_at(last), last
 
     def may_campaign(self) -> bool:
-        """The election deadline has passed: only a majority that would vote for us lets an election begin."""
+        """Run the pre-vote after an election timeout. Returns True once a quorum has granted it."""
         membership = self._membership
         if not membership.self_votes:
-            return False  # protocols.md 1.5: also a node without peers simply waits
+            return False  # Only a voter campaigns, so an empty node waits.
         if self._now_term is not None:
             self._now_term = None
             return True
@@ -61,7 +66,8 @@ class Candidacy:
             term=term,
             voters=membership.voters,
             self_node=membership.self_id,
-            # After `sos recover` an acknowledged entry may be on one survivor alone, and a majority without it.
+            # After `sos recover`, an acknowledged entry may exist on only one survivor, and a
+            # quorum could exclude that survivor.
             needs_all=membership.unrecorded is not None,
         ):
             return True
@@ -71,11 +77,12 @@ class Candidacy:
         return False
 
     def turn(self) -> None:
-        """A leader that hands over asked for an election at once."""
+        """Expire the election timeout if the leader has requested a transfer to this node."""
         if self._now_term is None:
             return
         if self._core.is_leader() or self._core.term() != self._now_term:
-            self._now_term = None  # asked for in a term that is over: by now others may have led
+            # The request is from an earlier term, and other nodes may have led since.
+            self._now_term = None
         else:
             self._core.campaign_within(-1.0)
 
@@ -84,11 +91,14 @@ class Candidacy:
 
     @property
     def leader_silent_s(self) -> float:
-        """For how long no leader spoke; the core keeps the name of the last one until there is another."""
+        """Seconds since the last message from a leader. The engine still names a silent leader."""
         return self._clock.monotonic() - self._leader_heard_s
 
     def leader_is_gone(self) -> None:
-        """Its connection ended: replace it sooner than after a silence. Pre-vote makes a mistake harmless."""
+        """Shorten the election timeout, because the leader's connection closed.
+
+        If the leader is still alive, the pre-vote fails and no harm is done.
+        """
         self._leader_heard_s = float("-inf")
         spread_s = self._settings.election_s_min / 2
         self._core.campaign_within(self._core.random_s(spread_s / 20, spread_s))
@@ -113,11 +123,11 @@ class Candidacy:
             self._round.granted_by(peer, message.term)
 
     def on_request(self, peer: NodeId, message: m.RequestVote) -> None:
-        """Votes are granted by log alone, also to a candidate that our list does not name (protocols.md 1.5)."""
+        """Handle a vote request. The candidate's log decides, even if it is not a known member."""
         self._core.take_vote_request(peer, message.term, (message.last_term, message.last_index))
 
     def on_vote(self, peer: NodeId, message: m.Vote) -> None:
-        """Count each member's vote once per term: the core counts whatever comes."""
+        """Count each voter once per term. PySyncObj would count every vote message."""
         if message.term != self._core.term() or peer not in self._membership.voters:
             return
         if self._votes_term != message.term:
@@ -129,6 +139,6 @@ class Candidacy:
         self._core.receive(peer, {"type": "response_vote", "term": message.term})
 
     def on_transfer(self, peer: NodeId, message: m.Transfer) -> None:
-        """Campaign at once, without asking whether the leader is gone: it asked for this itself."""
+        """Campaign at the leader's request, without a pre-vote."""
         if message.term == self._core.term() and peer == self._core.leader():
             self._now_term = message.term

@@ -1,10 +1,12 @@
-"""The PySyncObj subclass: the one door to its core, and every hook that makes it safe.
+"""The Raft engine: a subclass of PySyncObj with the hooks that make it safe.
 
-Kept of the library: elections, vote rules, the log matching of a sanitized append, the commit rule, the
-no-op at a term's start, stepping down. Replaced: journal, transport, apply, snapshots, compaction, membership,
-commands and the sending of entries (decision record 1 says why; tests/support/raft_sim/switches.py turns each hook off).
+This is the only module that imports the library. SOS keeps its elections, vote rules, log matching,
+commit rule, new-term no-op and stepping down. SOS replaces its journal, transport, apply loop,
+snapshots, compaction, membership, command queue and replication. docs/internals/raft.md lists the
+fault that each hook prevents.
 
-Inside the library ``self.__x`` is looked up as ``self._SyncObj__x``, so a method of that name overrides it.
+Python mangles ``self.__x`` in the library to ``self._SyncObj__x``, so a method with that name
+overrides the library's private method.
 """
 
 from __future__ import annotations
@@ -26,12 +28,14 @@ from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"
 LIBRARY_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
-# Syncobj._COMMAND_TYPE.REGULAR: the first byte of an entry that carries a payload.
+# syncobj._COMMAND_TYPE.REGULAR, the first byte of an entry that carries a payload.
 COMMAND: Final = b"\x00"
-NO_OP: Final = b"\x01"  # syncobj._COMMAND_TYPE.NO_OP: the whole entry
-# Who voted leaves an election time for so many writes of a vote; far apart, so that one stands alone in the next.
+NO_OP: Final = b"\x01"  # syncobj._COMMAND_TYPE.NO_OP, which is the whole entry.
+# After voting, a node waits a random multiple of its vote's write time before it campaigns. The
+# range is wide so that the next election likely has a single candidate.
 _ELECTION_VOTES: Final = (2.0, 8.0)
-_VOTE_S_MAX: Final = 1.5  # one sync that hung says nothing of the next
+# Caps the measured write time, because one stalled sync does not predict the next.
+_VOTE_S_MAX: Final = 1.5
 
 _METHODS: Final = [
     "connectedToAnyone",
@@ -73,31 +77,31 @@ _FIELDS: Final = [
 
 
 class CoreHooks(Protocol):
-    """What the core asks of the node around it, in the tick thread."""
+    """The calls that the engine makes to ``RaftNode``, all in the tick thread."""
 
     def may_campaign(self) -> bool:
-        """The election deadline has passed: start an election now?"""
+        """Whether to start an election, now that the election timeout has expired."""
         ...
 
     def apply_committed(self) -> bool:
-        """Apply what is committed; True: tell the followers the commit index now."""
+        """Apply committed entries. Returns True if followers should get the commit index now."""
         ...
 
     def send_appends(self) -> None:
-        """Send entries, or a heartbeat, to everybody."""
+        """Send entries or a heartbeat to every peer."""
         ...
 
     def before_leading(self) -> None:
-        """The election is won; nothing was sent yet."""
+        """Prepare to lead. The election is won, and nothing has been sent yet."""
         ...
 
     def core_send(self, node: NodeId, message: Mapping[str, object]) -> None:
-        """A vote, a request for one, or an answer to an append."""
+        """Send a vote, a vote request or an append reply."""
         ...
 
 
 def check_library() -> None:
-    """The tripwire: the installed library is, byte for byte, the one that these hooks were made for.
+    """Check that the installed PySyncObj is byte for byte the version that the hooks expect.
 
     Raises: StartRefused.
     """
@@ -116,16 +120,18 @@ def check_library() -> None:
 
 
 def _given_journal(journal: object) -> object:
-    # a path or nothing would get one of the library's, which are not durable
+    # For a path or None, the library would create one of its own journals, which never sync.
     assert not isinstance(journal, str | None), "only our own journal is durable"
     return journal
 
 
-syncobj.createJournal = _given_journal  # used once, in SyncObj.__init__, with conf.journalFile
+syncobj.createJournal = _given_journal  # SyncObj.__init__ calls this once, with conf.journalFile.
 
 
 class PeerNode(Node):  # type: ignore[misc]  # the library has no types
-    """A node by its id. The hash does not vary between runs: the library iterates sets of these."""
+    """A node with a hash that is stable across runs, because the library iterates over sets of
+    nodes.
+    """
 
     def __init__(self, node: NodeId) -> None:
         super().__init__(node)
@@ -139,7 +145,7 @@ class PeerNode(Node):  # type: ignore[misc]  # the library has no types
 
 
 class _CoreTransport(Transport):  # type: ignore[misc]
-    """Hands the core's messages to the node. Utility messages have no way in: nothing calls their callbacks."""
+    """Passes the library's messages to the hooks. Its utility callbacks are never called."""
 
     def __init__(self, hooks: CoreHooks) -> None:
         super().__init__(None, None, [])
@@ -151,10 +157,10 @@ class _CoreTransport(Transport):  # type: ignore[misc]
 
 
 class _NoPoller:
-    """The loop that calls ``tick`` watches the sockets."""
+    """Replaces the library's poller, because the owner's event loop watches the sockets."""
 
     def poll(self, timeout: float) -> None:
-        """Nothing to wait for."""
+        """Return at once."""
 
 
 def _library_settings(journal: object, settings: RaftSettings) -> SyncObjConf:
@@ -178,7 +184,10 @@ def _library_settings(journal: object, settings: RaftSettings) -> SyncObjConf:
 
 
 class SosRaft(SyncObj):  # type: ignore[misc]
-    """The core with its hooks. Methods, never properties: the library calls ``getattr`` on all names of ``dir``."""
+    """PySyncObj with SOS's hooks.
+
+    It has no properties, because the library calls ``getattr`` on every name in ``dir(self)``.
+    """
 
     _SyncObj__raftElectionDeadline: float
 
@@ -199,7 +208,8 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._log = journal
         self._nodes: dict[NodeId, PeerNode] = {}
         self._may_vote_next = False
-        self._elects_until_s = float("-inf")  # the election of the last vote may still be won
+        # Until this time, the election that this node last voted in may still succeed.
+        self._elects_until_s = float("-inf")
         self.use_clock()
         super().__init__(
             self.node(self_id),
@@ -214,11 +224,13 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._SyncObj__needLoadDumpFile = False
 
     def use_clock(self) -> None:
-        """Make the library read this node's clock; before every entry into it, for its clock is a module global."""
+        """Point the library's module-global clock at this node's. Call it before entering the
+        library.
+        """
         syncobj.monotonicTime = self._clock.monotonic
 
     def node(self, node: NodeId) -> PeerNode:
-        """The one object of a node id: equality in the library's sets is then identity."""
+        """Return the interned object for a node id, so that set lookups succeed by identity."""
         known = self._nodes.get(node)
         if known is None:
             known = self._nodes[node] = PeerNode(node)
@@ -229,7 +241,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         return bool(self._SyncObj__raftState == syncobj._RAFT_STATE.LEADER)  # noqa: SLF001
 
     def leader(self) -> NodeId | None:
-        """Whom this node follows, or itself; only a hint for routing."""
+        """The leader as far as this node knows. It is only a routing hint."""
         leader = self._SyncObj__raftLeader
         return None if leader is None else str(leader.id)
 
@@ -243,12 +255,14 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftLastApplied)
 
     def own_term_committed(self) -> bool:
-        """Whether this leader committed an entry of its own term: only then is its commit index current."""
+        """Whether this leader has committed an entry of its term, which makes its commit index
+        current.
+        """
         noop = self._SyncObj__noopIDx
         return self.is_leader() and noop is not None and noop <= self._SyncObj__raftCommitIndex
 
     def start_at(self, applied_index: int, commit_index: int) -> None:
-        """The state machine holds all up to ``applied_index``."""
+        """Set the applied and commit indexes at start-up or after a snapshot install."""
         self._SyncObj__raftLastApplied = applied_index
         self._SyncObj__raftCommitIndex = commit_index
 
@@ -257,7 +271,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._SyncObj__raftLastApplied = index
 
     def advance_commit(self, index: int) -> None:
-        """On a follower: the leader committed ``index``, which this log holds, durably."""
+        """Raise a follower's commit index. The local log must hold ``index`` durably."""
         assert index <= self._log.last_index
         if index > self._SyncObj__raftCommitIndex:
             self._SyncObj__raftCommitIndex = index
@@ -265,8 +279,11 @@ class SosRaft(SyncObj):  # type: ignore[misc]
 
     # --- peers ------------------------------------------------------------------------------------
     def set_peers(self, voters: Iterable[NodeId], fed: Iterable[NodeId]) -> None:
-        """Count ``voters`` (self is left out: the library always counts itself) and feed ``fed`` as well."""
-        # sorted: the order in which a set is filled shows when it is iterated
+        """Count ``voters`` toward quorums, and track ``fed`` for replication only.
+
+        The local node is removed from both sets, because the library always counts itself.
+        """
+        # Sorting keeps runs deterministic: insertion order affects a set's iteration order.
         others = {self.node(node) for node in sorted(voters)} - {self._SyncObj__selfNode}
         learners = {self.node(node) for node in sorted(fed)} - others - {self._SyncObj__selfNode}
         self._SyncObj__otherNodes = others
@@ -285,7 +302,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
                 del table[node]
 
     def set_connected(self, node: NodeId, connected: bool) -> None:
-        """A link to ``node`` is up or down; also nodes that are no members."""
+        """Record whether ``node`` is connected. It need not be a member."""
         if connected:
             self._SyncObj__connectedNodes.add(self.node(node))
         else:
@@ -301,33 +318,34 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._SyncObj__raftNextIndex[self.node(node)] = index
 
     def match_index(self, node: NodeId) -> int:
-        """The highest index that ``node`` is known to hold durably; 0 on a node that never led."""
+        """The highest index that ``node`` is known to hold durably, or 0 if this node never led."""
         return int(self._SyncObj__raftMatchIndex.get(self.node(node), 0))
 
     def forget_match(self, node: NodeId, index: int) -> None:
-        """``node`` holds no more than the entries up to ``index`` after all: its disk was put back."""
+        """Lower the match index of ``node`` to ``index``, because its disk was rolled back."""
         matches, peer = self._SyncObj__raftMatchIndex, self.node(node)
         matches[peer] = min(matches.get(peer, 0), index)
 
     def heard_s_ago(self, node: NodeId) -> float:
-        """Seconds since the last answer to an append."""
+        """Seconds since ``node`` last replied to an append."""
         return self._clock.monotonic() - float(
             self._SyncObj__lastResponseTime.get(self.node(node), float("-inf"))
         )
 
-    # --- turns ------------------------------------------------------------------------------------
+    # --- driving the library ----------------------------------------------------------------------
     def library_tick(self) -> None:
-        """Elections, the commit rule, apply, heartbeats, stepping down: the library's own turn."""
+        """Run the library's tick: elections, commit rule, apply, heartbeats and stepping down."""
         self._onTick(0.0)
 
     def receive(self, node: NodeId, message: dict[str, object]) -> None:
-        """Give the core a message that passed the sanitizer."""
+        """Pass a validated message to the library."""
         self._SyncObj__onMessageReceived(self.node(node), message)
 
     def take_vote_request(self, node: NodeId, term: int, log_end: tuple[int, int]) -> None:
-        """``node`` stands in ``term``; ``log_end``: (term, index) of its last entry.
+        """Handle a vote request. ``log_end`` is (term, index) of the candidate's last entry.
 
-        A new term and the vote in it are one write. Two would keep a slow disk busy until the candidate has hung up.
+        The new term and the vote are saved in one write. On a slow disk, two writes could outlast
+        the candidate's connection.
         """
         self._may_vote_next = True
         try:
@@ -342,23 +360,25 @@ class SosRaft(SyncObj):  # type: ignore[misc]
             )
         finally:
             self._may_vote_next = False
-        # Without a vote nothing was written, and nothing sent.
+        # If no vote was granted, the new term is still unsaved, and nothing has been sent.
         self._log.setCurrentTerm(self.term(), self._SyncObj__votedForNodeId)
 
     def adopt_term(self, node: NodeId, term: int) -> None:
-        """Step down into a higher term, granting nothing: no log is behind term -1."""
+        """Step down into a higher term, by way of a vote request that no log can grant (term
+        -1).
+        """
         assert term > self.term()
         self.take_vote_request(node, term, (-1, 0))
 
     def heartbeat_from(self, node: NodeId, term: int) -> None:
-        """``node`` leads ``term``; nothing is said about the log."""
+        """Record that ``node`` is the leader of ``term``, without touching the log."""
         self.receive(node, {"type": "append_entries", "term": term, "commit_index": 0})
 
     def next_heartbeat_in(self, seconds: float) -> None:
         self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + seconds
 
     def campaign_within(self, seconds: float) -> None:
-        """Bring the election deadline forward; never back."""
+        """Move the election deadline to at most ``seconds`` from now."""
         deadline = self._clock.monotonic() + seconds
         if deadline < self._SyncObj__raftElectionDeadline:
             self._SyncObj__raftElectionDeadline = deadline
@@ -366,12 +386,12 @@ class SosRaft(SyncObj):  # type: ignore[misc]
     def random_s(self, low: float, high: float) -> float:
         return self._random.uniform(low, high)
 
-    # --- hooks: names that the library looks up -----------------------------------------------------
+    # --- overrides of the library's private methods -----------------------------------------------
     def _SyncObj__generateRaftTimeout(self) -> float:
         return self._random.uniform(self._settings.election_s_min, self._settings.election_s_max)
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        # asked exactly when the election deadline has passed (syncobj.py:635)
+        # The library calls this exactly when the election timeout has expired (syncobj.py:635).
         if self.leader() is None and self._clock.monotonic() < self._elects_until_s:
             return False
         return self._hooks.may_campaign()
@@ -394,7 +414,10 @@ class SosRaft(SyncObj):  # type: ignore[misc]
             self._log.setCurrentTerm(term, None)
 
     def _write_vote(self, term: int, node: str) -> None:
-        """The others' votes take as long: on slow disks an election lasts longer than its timeout."""
+        """Save a vote, and delay this node's next campaign in proportion to the time that took.
+
+        The other voters are probably as slow, so on slow disks an election outlasts its timeout.
+        """
         began_s = self._clock.monotonic()
         self._log.setCurrentTerm(term, node)
         now = self._clock.monotonic()
@@ -414,8 +437,8 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         count: int | None = None,
         maxSizeBytes: int | None = None,
     ) -> list[Entry]:
-        # what is left of the library reads terms and whether anything follows; it would slice, and so
-        # read from disk, the whole rest of the log for each message
+        # The remaining callers need only terms, and whether another entry follows. The original
+        # would read the whole rest of the log from disk for every message.
         assert maxSizeBytes is None, "entries are sent by our own feed"
         log = self._log
         if fromIDx is None or not log.first_index <= fromIDx <= log.last_index:
@@ -424,13 +447,15 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         return [(b"", index, log.term_at(index)) for index in range(fromIDx, stop + 1)]
 
     def _checkCommandsToApply(self) -> None:
-        """Proposals have their own queue: no forwarding, no callback that is never called."""
+        """Disabled. The library's queue forwards commands and can lose callbacks; see
+        ``Proposals``.
+        """
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """The journal is cut below what the state machine holds durably, by ``RaftNode.compact`` alone."""
+        """Disabled. Only ``RaftNode.compact`` drops entries, once the state machine is durable."""
 
     def _SyncObj__parseChangeClusterRequest(self, command: bytes) -> None:
-        """The library would unpickle a log entry here."""
+        """Disabled. The library would unpickle a log entry here."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
         raise AssertionError("snapshots travel out of band")

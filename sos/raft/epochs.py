@@ -1,6 +1,7 @@
-"""Epochs: `sos recover` begins a new one with the survivors of a lost majority (protocols.md 3.7). Pure.
+"""Epoch numbers. `sos recover` starts a new epoch with the survivors of a lost quorum. Pure.
 
-The number of an epoch is a count and a checksum over its survivors, so nodes that were given different lists never talk.
+An epoch number combines the count of recoveries with a checksum of the survivors. Nodes that were
+recovered with different survivor lists therefore refuse each other's connections.
 """
 
 from __future__ import annotations
@@ -11,21 +12,22 @@ from itertools import combinations
 from typing import Final
 
 _CHECKSUM_BITS: Final = 32
-_SEARCHED_MAX: Final = 12  # members, all choices of which take a few milliseconds
+# The most members whose subsets can all be tried within a few milliseconds.
+_SEARCHED_MAX: Final = 12
 
 
 def epoch_of(count: int, nodes: Collection[str]) -> int:
-    """The epoch in which ``nodes`` go on after the cluster was recovered ``count`` times."""
+    """Return the epoch that recovery number ``count`` starts with ``nodes`` as the survivors."""
     return count << _CHECKSUM_BITS | zlib.crc32(",".join(sorted(nodes)).encode())
 
 
 def next_epoch(epoch: int, nodes: Collection[str]) -> int:
-    """The epoch after ``epoch`` in which ``nodes`` go on; another one for any other set of them."""
+    """Return the epoch that follows ``epoch`` with ``nodes`` as the survivors."""
     return epoch_of(count_of(epoch) + 1, nodes)
 
 
 def count_of(epoch: int) -> int:
-    """How many times the cluster was recovered. Whoever counts less was left behind by an explicit command."""
+    """Return the number of recoveries. A node with a lower count missed a `sos recover`."""
     return epoch >> _CHECKSUM_BITS
 
 
@@ -35,10 +37,12 @@ def is_of(epoch: int, nodes: Collection[str]) -> bool:
 
 
 def leaves_behind(epoch: int, by: str, *, own: int, members: Collection[str]) -> bool:
-    """Whether ``by``, who goes on in ``epoch``, left a node behind that is in epoch ``own`` and knows these ``members``.
+    """Whether node ``by``, in ``epoch``, proves that the cluster recovered without the local node.
 
-    Only members can recover a cluster: ``by`` is one, or those were who began the epoch. Whoever was removed before can
-    only begin a cluster of its own (decision 82). Where they are too many to search, a survivor has to say it.
+    ``own`` and ``members`` are the local node's epoch and member list. Only members can recover a
+    cluster, so either ``by`` must be a member or a subset of the members must have started the
+    epoch. A node that was removed earlier can only start a separate cluster. If there are too many
+    members to try every subset, only a member's claim counts.
     """
     if count_of(epoch) <= count_of(own):
         return False

@@ -1,4 +1,9 @@
-"""The follower's side: what an append may do, what is acknowledged and when, and what is committed."""
+"""The follower's side of replication: checking appends, acknowledging them and committing.
+
+PySyncObj truncates the log after ``prev_index`` on every append, even if the entries are already
+there. That briefly drops an acknowledged suffix, which is lost if the leader fails at that moment.
+``judge_append`` therefore passes on only the entries that are new.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +19,13 @@ from sos.raft.election import Candidacy
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
 
-_NEAR_ENTRIES: Final = 1024  # a full member that lacks more would only use up its last room
+# A member with a full disk that is further behind than this does not try to catch up, which would
+# only use up its remaining space.
+_NEAR_ENTRIES: Final = 1024
 
 
 class Following:
-    """Stands between the leaders' appends and the core (pysyncobj.md, items 4 and 6)."""
+    """Filters appends before they reach the engine, and holds replies until the log is durable."""
 
     def __init__(
         self,
@@ -35,18 +42,21 @@ class Following:
         self._candidacy = candidacy
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
-        self._given_up_term = 0  # of a leader of whose entries some were left out for want of room
-        self._told_commit = 0  # what a leader committed, as far as our log is known to match
-        self._verified = (0, 0)  # (term, index): our log matches that leader's up to here
+        # The latest term in which this node dropped entries for lack of disk space.
+        self._given_up_term = 0
+        # The leader's commit index, limited to the part of the local log that is known to match.
+        self._told_commit = 0
+        # (term, index): the local log matches the log of that term's leader up to the index.
+        self._verified = (0, 0)
 
-    # --- what leaders send ------------------------------------------------------------------------
+    # --- messages from the leader -----------------------------------------------------------------
     def on_append(self, peer: NodeId, message: m.Append) -> None:
-        """Let only that part of an append reach the core which is new."""
+        """Pass the new part of an append to the engine."""
         if not self._is_outdated(peer, message.term):
             self._follow(peer, message, judge_append(self._log, self._core.commit_index(), message))
 
     def _is_outdated(self, peer: NodeId, term: int) -> bool:
-        """Whether ``peer`` leads an earlier term; it is told so."""
+        """Whether ``term`` is stale. If it is, ``peer`` is sent the current term."""
         if term >= self._core.term():
             return False
         self._send(peer, m.NewerTerm(self._core.term()))
@@ -64,7 +74,8 @@ class Following:
             case Fresh():
                 self._take(peer, message, verdict)
             case WouldCutCommitted():
-                # What this node has must not be put aside for that: it may be the only copy.
+                # The data directory must not be quarantined, because it may hold the entry's only
+                # replica.
                 raise MajorityForgot(
                     f"{peer} would replace committed entry {verdict.index}: a majority forgot what it had acknowledged, as after "
                     "disks that were put back to an older state"
@@ -74,10 +85,13 @@ class Following:
         self._candidacy.heard_leader()
 
     def on_append_when_full(self, peer: NodeId, message: m.Append, *, spare_bytes: int) -> None:
-        """Take what needs no room, and the beginning of a term as far as the journal has its blocks already.
+        """Handle an append while the disk is full.
 
-        No read passes until a leader has committed an entry of its own term (Raft dissertation 6.4): with a majority full,
-        a change of leaders would end all reads. ``spare_bytes``: for a file system that copies on write.
+        The node accepts entries up to the first one of the leader's term, if they fit into the
+        journal's preallocated segment. A leader serves no reads until it has committed an entry of
+        its term (Raft dissertation 6.4), so otherwise a leader change would stop all reads while a
+        majority of disks is full. ``spare_bytes`` limits the write, because a copy-on-write file
+        system needs new blocks even for preallocated space.
         """
         if self._is_outdated(peer, message.term):
             return
@@ -97,17 +111,22 @@ class Following:
             self._follow(peer, wanted, verdict)
         else:
             self.only_hear(peer, message.term)
-        # Of entries that are left out nothing more is said: each refusal would have the leader send them again.
+        # Stop rejecting appends in this term, because each rejection makes the leader resend the
+        # dropped entries.
         is_left_out = not is_taken or wanted is not message
         if is_left_out and not isinstance(verdict, Rejected):
             self._given_up_term = max(self._given_up_term, message.term)
 
     def connected(self) -> None:
-        """A leader may have lost an answer with the connection before."""
+        """Reply to appends again, because the leader may have missed a reply on the old
+        connection.
+        """
         self._given_up_term = 0
 
     def _lacks_beginning(self, message: m.Append) -> bool:
-        """Whether this log is near that leader's, and lacks its first entry; or has it, and the leader may not know."""
+        """Whether the local log is close to the leader's and may be needed to commit its first
+        entry.
+        """
         log, committed = self._log, message.commit_index
         if message.term <= self._given_up_term or committed - log.last_index > _NEAR_ENTRIES:
             return False
@@ -115,11 +134,11 @@ class Following:
         return log.term_at(known) < message.term
 
     def only_hear(self, peer: NodeId, term: int) -> None:
-        """A leader's append that there is no room for: a sign of life, answered by one.
+        """Treat an append that does not fit on the disk as a heartbeat, and reply without progress.
 
-        No refusal: the leader would begin again and again. Its next append, once there is room, is refused for what is
-        missing, and then it goes back. No silence either: a leader that a majority does not answer steps down, and
-        with a majority of full disks it was elected again every two seconds.
+        A rejection would make the leader resend continuously. Silence would make the leader step
+        down when a majority of disks is full, causing an election every two seconds. Once there is
+        space, the next append is rejected for the gap, and the leader backs up.
         """
         if self._is_outdated(peer, term):
             return
@@ -139,7 +158,7 @@ class Following:
         self._matches(message, fresh.last_index)
 
     def _matches(self, message: m.Append, last_index: int) -> None:
-        """Our log equals the leader's up to ``last_index``; what it committed of that is committed."""
+        """Record that the log matches the leader's up to ``last_index``, and commit within that."""
         term, index = self._verified
         if term != message.term:
             index = 0
@@ -147,7 +166,7 @@ class Following:
         self.told_commit(min(message.commit_index, last_index))
 
     def on_need_snapshot(self, peer: NodeId, message: m.NeedSnapshot) -> bool:
-        """A heartbeat of a leader whose log begins too late; True if it is right about us."""
+        """Handle a heartbeat from a leader whose log is compacted. True if a snapshot is needed."""
         core = self._core
         if self._is_outdated(peer, message.term):
             return False
@@ -158,7 +177,10 @@ class Following:
         return next_index <= message.first_index
 
     def on_barrier_answer(self, answer: m.BarrierAnswer) -> bool:
-        """As good as a heartbeat, for what our log is known to share with the leader's; True: a turn is due."""
+        """Use a read index as the leader's commit index, as far as the log is known to match.
+
+        Returns True if the commit index can advance in the next tick.
+        """
         term, verified = self._verified
         if term == answer.term == self._core.term():
             self.told_commit(min(answer.index, verified))
@@ -166,35 +188,37 @@ class Following:
 
     # --- commit -----------------------------------------------------------------------------------
     def told_commit(self, index: int) -> None:
-        """Entries up to ``index`` are committed, and our log holds them."""
+        """Record that the entries up to ``index`` are committed and in the local log."""
         self._told_commit = max(self._told_commit, index)
 
     def advance_commit(self) -> None:
-        """Once a turn, after one sync for all that came."""
+        """Sync the log and advance the commit index. Called once per tick."""
         if self._told_commit > self._core.commit_index():
             self._log.sync()
             self._core.advance_commit(self._told_commit)
 
     def installed(self, index: int) -> None:
-        """A snapshot replaced the log."""
+        """Reset the state after a snapshot has replaced the log."""
         self._verified = (0, 0)
         self._told_commit = index
 
     # --- acknowledgements -------------------------------------------------------------------------
     def reply_of_core(self, node: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
-        """The core's own answer to an append; a refusal goes back to what is certainly common, in one step."""
+        """Queue the engine's reply to an append. A rejection backs up to the commit index at
+        once.
+        """
         if not success:
             next_index = max(2, min(next_index, self._core.commit_index() + 1))
         self.reply(node, next_index, reset=reset, success=success)
 
     def reply(self, peer: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
-        """Answer once everything that came before is durable."""
+        """Queue a reply, which is sent after the next sync."""
         self._replies.append((peer, m.AppendReply(self._core.term(), next_index, reset, success)))
 
     def flush_replies(self) -> bool:
-        """Acknowledge what is durable now; of several successes to one leader only the last matters.
+        """Sync the log and send the queued replies. Returns whether any were queued.
 
-        Returns: whether there was anything to tell.
+        Of consecutive successes to the same leader, only the last is sent.
         """
         if not self._replies:
             return False
@@ -214,7 +238,7 @@ class Following:
 
 
 def _up_to_beginning(message: m.Append) -> m.Append:
-    """Without the entries that follow the first one of its leader's term; the same object if there are none."""
+    """Drop the entries after the first one of the leader's term, or return ``message`` itself."""
     count = 0 if message.prev_term == message.term else bisect_left(message.terms, message.term) + 1
     if count >= len(message.terms):
         return message
@@ -231,7 +255,10 @@ def _up_to_beginning(message: m.Append) -> m.Append:
 def _core_append(
     message: m.Append, prev_index: int, prev_term: int, commands: Collection[bytes]
 ) -> dict[str, object]:
-    """The library's form of an append, without its commit index: that follows after the sync, once a turn."""
+    """Convert an append to PySyncObj's format.
+
+    The commit index is left out, because ``advance_commit`` applies it after the sync.
+    """
     skip = len(message.commands) - len(commands)
     return {
         "type": "append_entries",

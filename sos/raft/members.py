@@ -1,7 +1,8 @@
-"""The member list: its form, the rules of changing it, and which list is in force. Pure.
+"""The member list, the rules for changing it, and the history that tells which list applies. Pure.
 
-A list entry holds the whole list, is in force when appended, and differs from the one before by exactly
-one member (protocols.md 3.1). Members are counted by ``name@incarnation``, never by name (protocols.md 1.1).
+A member list entry holds the whole list, takes effect when it is appended, and differs from its
+predecessor by exactly one member (Raft dissertation 4.1). Members are identified by
+``name@incarnation``, never by name alone.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """A voter. ``leaving``: counts for no blob quorum any more (protocols.md 3.6)."""
+    """A voter. A member that is ``leaving`` no longer counts toward blob write quorums."""
 
     node: str
     address: str
@@ -32,7 +33,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberList:
-    """All voters, in order of node id. ``epoch``: of the last `sos recover`; 0 if there was none."""
+    """All voters, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
     members: tuple[Member, ...]
     epoch: int = 0
@@ -52,27 +53,29 @@ class MemberList:
         return len(self.members) // 2 + 1
 
     def is_majority(self, nodes: Iterable[str]) -> bool:
-        """Whether ``nodes`` hold a majority of these; who is not listed does not count."""
+        """Whether ``nodes`` includes a majority of the members."""
         return len(self.nodes.intersection(nodes)) >= self.majority
 
     @property
     def blob_quorum(self) -> int:
-        """How many staying members must hold a new blob (the rule of ``catalog.rules.blob.write_quorum``)."""
+        """How many remaining members must store a new blob, as ``write_quorum`` in the catalog
+        rules.
+        """
         staying = sum(not member.leaving for member in self.members)
         return max(1, min(self.majority, staying))
 
     def without(self, node: str) -> MemberList:
-        """The list that removes ``node``."""
+        """Return the list without ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))
 
     def with_member(self, member: Member) -> MemberList:
-        """The list that adds ``member``, or changes the one of the same node id."""
+        """Return the list with ``member`` added, or replacing the member with the same node id."""
         others = [m for m in self.members if m.node != member.node]
         return replace(self, members=tuple(sorted([*others, member], key=lambda m: m.node)))
 
 
 class ChangeRefusal(Enum):
-    """Why a leader must not append a list."""
+    """The reason why a leader must not append a member list."""
 
     OWN_TERM_NOT_COMMITTED = "own_term_not_committed"
     LAST_LIST_NOT_COMMITTED = "last_list_not_committed"
@@ -92,21 +95,22 @@ def check_change(
     last_list_committed: bool,
     must_record: bool = False,
 ) -> ChangeRefusal | None:
-    """Why ``leader`` must not append ``proposed`` after ``current``; None if it may (protocols.md 3.1, 3.2, 3.5).
+    """Return the reason why ``leader`` must not append ``proposed`` after ``current``, or None.
 
-    Exchanging an incarnation changes two members, so a wiped one needs two entries (3.3): one entry
-    would lose a write or elect two leaders. ``must_record``: ``current`` is what `sos recover` made of the survivors
-    and no entry holds it yet: nothing else may be appended first.
+    Replacing an incarnation changes two members, so a wiped node needs two entries. A single entry
+    could lose a write or allow two leaders. ``must_record`` means that ``current`` came from `sos
+    recover` and is not in the log yet, so it must be appended before any other list.
     """
     if not own_term_committed:
-        # Raft dissertation 4.1, the bug of 2015; model T1.
+        # This prevents the bug in single-server changes that Ongaro reported on raft-dev in 2015.
         return ChangeRefusal.OWN_TERM_NOT_COMMITTED
     if not last_list_committed:
         return ChangeRefusal.LAST_LIST_NOT_COMMITTED
     if not proposed.members:
         return ChangeRefusal.WOULD_BE_EMPTY
     if leader not in proposed.nodes:
-        return ChangeRefusal.REMOVES_LEADER  # the core counts itself always: hand over first
+        # PySyncObj always counts the local node, so a leader must transfer leadership first.
+        return ChangeRefusal.REMOVES_LEADER
     if must_record:
         return None if proposed == current else ChangeRefusal.RECOVERY_NOT_RECORDED
     if proposed.epoch != current.epoch:
@@ -119,10 +123,10 @@ def check_change(
 
 @dataclass(slots=True)
 class ListHistory:
-    """The lists that may be in force: the state machine's, and those of entries that are not applied yet.
+    """The state machine's member list, followed by the lists in entries that are not applied yet.
 
-    ``recovered``: the survivors' list of `sos recover`. It stands above every list of an older epoch, wherever in
-    the log that is, until an entry holds it.
+    ``recovered`` is the survivor list from `sos recover`. Until an entry records it, it overrides
+    every list of an older epoch anywhere in the log.
     """
 
     base_index: int
@@ -136,7 +140,7 @@ class ListHistory:
 
     @property
     def unrecorded(self) -> MemberList | None:
-        """The list of `sos recover`, as long as the log of this node does not hold it."""
+        """The list from `sos recover`, until this node's log contains it."""
         recovered = self.recovered
         is_newer = recovered is not None and recovered.epoch > self._newest.epoch
         return recovered if is_newer else None
@@ -147,12 +151,14 @@ class ListHistory:
 
     @property
     def recorded(self) -> tuple[MemberList, ...]:
-        """Every list that entries may have been acknowledged under: the state machine's, and those after it."""
+        """Every list under which entries may have been acknowledged, starting with the applied
+        one.
+        """
         return (self.base, *(members for _, members in self._appended))
 
     @property
     def in_force_index(self) -> int:
-        """The index of the entry that put the list in force, or the state machine's applied index."""
+        """The index of the effective list's entry, or the applied index of the base list."""
         return self._appended[-1][0] if self._appended else self.base_index
 
     def append(self, index: int, members: MemberList) -> None:
@@ -160,18 +166,18 @@ class ListHistory:
         self._appended.append((index, members))
 
     def truncate_from(self, index: int) -> bool:
-        """Forget lists at or above ``index``; True if the list in force changed."""
+        """Forget the lists at or above ``index``. Returns True if the effective list changed."""
         kept = [item for item in self._appended if item[0] < index]
         changed = len(kept) != len(self._appended)
         self._appended = kept
         return changed
 
     def applied(self, index: int) -> None:
-        """All up to ``index`` is in the state machine: its lists cannot be truncated any more."""
+        """Advance the base list to ``index``. Applied lists can no longer be truncated."""
         while self._appended and self._appended[0][0] <= index:
             self.base_index, self.base = self._appended.pop(0)
 
     def reset(self, index: int, members: MemberList) -> None:
-        """A snapshot at ``index`` replaced everything."""
+        """Replace the history with the list of a snapshot at ``index``."""
         self.base_index, self.base = index, members
         self._appended = []

@@ -1,4 +1,4 @@
-"""Who is counted and who is fed: the list in force, learners, and members on their way out."""
+"""Tracks the voters and the replication targets: members, learners and departing members."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SCAN_ENTRIES: Final = 4096
 
 
 class Membership:
-    """Tells the core and the feed whenever a member list comes into force or is cut away."""
+    """Updates the engine and the replicator when a member list takes effect or is truncated."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class Membership:
         self._feed = feed
         self._lists = ListHistory(base_index=applied_index, base=members, recovered=recovered)
         self._learners: frozenset[NodeId] = frozenset()
-        # Removed member -> index of the list that removed it.
+        # Maps each removed member to the index of the list that removed it.
         self._departing: dict[NodeId, int] = {}
         self.voters: frozenset[NodeId] = self._lists.in_force.nodes
         self._use()
@@ -43,12 +43,14 @@ class Membership:
 
     @property
     def unrecorded(self) -> MemberList | None:
-        """The survivors' list of `sos recover`, until the log holds it (protocols.md 3.7)."""
+        """The survivor list from `sos recover`, until the log contains it."""
         return self._lists.unrecorded
 
     @property
     def is_applied(self) -> bool:
-        """Whether the state machine has the list in force, and so whom it removed."""
+        """Whether the state machine has applied the effective list, and so knows the removed
+        nodes.
+        """
         return self._lists.in_force is self._lists.base
 
     @property
@@ -61,47 +63,47 @@ class Membership:
 
     @property
     def is_newcomer(self) -> bool:
-        """Whether this node has yet to apply the list that lets it in."""
+        """Whether this node has not yet applied the list that makes it a member."""
         return self.self_id not in self._lists.base.nodes
 
     def connected_voters(self) -> list[NodeId]:
-        """The other voters that are connected, in order."""
+        """Return the other voters that are connected, sorted."""
         voters = self.voters - {self.self_id}
         return sorted(node for node in voters if self._core.is_connected(node))
 
     def can_spare(self, peer: NodeId) -> bool:
-        """Whether a majority of the voters is connected besides ``peer``."""
+        """Whether a quorum is connected without ``peer``."""
         present = {self.self_id, *self.connected_voters()} & self.voters - {peer}
         return 2 * len(present) > len(self.voters)
 
     def is_fed(self, peer: NodeId) -> bool:
-        """Whether a leader sends entries to ``peer``, and so expects its answers."""
+        """Whether a leader replicates to ``peer`` and accepts its replies."""
         if peer in self._learners or peer in self._departing:
             return True
         return peer != self.self_id and peer in self.voters
 
     def fed_peers(self) -> list[NodeId]:
-        """Those who are connected, in order."""
+        """Return the connected replication targets, sorted."""
         peers = self.voters | self._learners | self._departing.keys()
         return sorted(n for n in peers if n != self.self_id and self._core.is_connected(n))
 
     # --- the log ----------------------------------------------------------------------------------
     def scan(self, log: Log, first: int, batch_bytes: int) -> None:
-        """Find the lists in the part of the log that the state machine has not applied."""
+        """Load the member lists from the entries that the state machine has not applied."""
         while first <= log.last_index:
             entries = log.read_entries(first, SCAN_ENTRIES, batch_bytes)
             self.note(first, [entry[0] for entry in entries])
             first = entries[-1][1] + 1
 
     def note(self, first: int, commands: Sequence[bytes]) -> None:
-        """Put the lists among new entries in force (protocols.md 3.1: when appended)."""
+        """Activate the member lists among new entries. A list takes effect when it is appended."""
         for at, command in enumerate(commands):
             if command[:2] == COMMAND + m.MEMBERS_BYTE:
                 self._lists.append(first + at, m.decode_members(command[1:]))
                 self._use()
 
     def cut_from(self, index: int) -> None:
-        """The log lost its entries from ``index`` on, and with them their lists."""
+        """Drop the member lists from ``index`` on, because the log was truncated there."""
         if self._lists.truncate_from(index):
             self._use()
 
@@ -109,13 +111,13 @@ class Membership:
         self._lists.applied(index)
 
     def reset(self, index: int, members: MemberList) -> None:
-        """A snapshot replaced everything."""
+        """Adopt the member list of a snapshot at ``index``."""
         self._lists.reset(index, members)
         self._use()
 
-    # --- a leader's part --------------------------------------------------------------------------
+    # --- on the leader ----------------------------------------------------------------------------
     def append_own(self, index: int, payload: bytes) -> bool:
-        """A leader's own list, to stand at ``index``; False if the rules forbid it."""
+        """Activate a list that this leader appends at ``index``. False if the rules forbid it."""
         proposed = m.decode_members(payload)
         lists = self._lists
         refusal = check_change(
@@ -139,14 +141,15 @@ class Membership:
         self._use()
 
     def before_leading(self) -> None:
-        """Who an earlier leadership saw out is not ours to see out."""
+        """Forget the departing members from an earlier term as leader."""
         self._departing.clear()
         self._use()
 
     def see_out(self) -> bool:
-        """Once a list is committed, whom it removes gets that list and nothing after it (protocols.md 3.4).
+        """Send each removed member the committed list that removes it, and nothing after that.
 
-        Returns: whether there is something to send.
+        A removed member that received the list before it committed could have the longest log and
+        block every election. Returns whether there is something to send.
         """
         commit_index = self._core.commit_index()
         is_due = False
@@ -172,6 +175,6 @@ class Membership:
     def _use(self) -> None:
         self.voters = self._lists.in_force.nodes
         for node in [node for node in self._departing if node in self.voters]:
-            del self._departing[node]  # named again
+            del self._departing[node]  # The node is a member again.
         self._core.set_peers(self.voters, self._learners | frozenset(self._departing))
         self._feed.set_limits({node: index - 1 for node, index in self._departing.items()})

@@ -1,7 +1,8 @@
-"""What cores say to each other: one msgpack array per frame, checked against its schema before use. Pure.
+"""The Raft messages between nodes and their encoding, validated before use. Pure.
 
-A frame is ``[kind, fields...]``; an application frame is the byte 0xC1 (never valid msgpack) and raw bytes,
-so that large payloads are not packed twice. Kinds and positions are never reused.
+A frame is the msgpack array ``[kind, fields...]``. An application frame is the byte 0xC1, which is
+never valid msgpack, followed by raw bytes, so that large payloads are not packed twice. Kinds and
+field positions are never reused.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ MEMBERS_VERSION: Final = 1
 MEMBERS_VERSION_EPOCH: Final = 2
 MEMBERS_MAX: Final = 64
 ADDRESS_CHARS_MAX: Final = 300
-COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX + 1  # the core's own type byte comes first
+COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX + 1  # PySyncObj's type byte precedes the payload.
 NUMBER_MAX: Final = 2**63
 
 
 class MessageRefused(SosError):
-    """A frame that no correct peer sends: its connection must be closed, nothing of it was used."""
+    """A frame is invalid. None of it was used, and the caller must close the connection."""
 
 
 @value(kw_only=False)
 class Append:
-    """Entries that follow (prev_index, prev_term); none: a heartbeat. One term per command."""
+    """The entries after (prev_index, prev_term), one term per command. Empty for a heartbeat."""
 
     term: int
     commit_index: int
@@ -45,7 +46,11 @@ class Append:
 
 @value(kw_only=False)
 class AppendReply:
-    """All entries below ``next_index`` are durable (success), or where to go on (reset)."""
+    """The reply to an append.
+
+    With ``success``, all entries below ``next_index`` are durable. With ``reset``, the leader must
+    continue from ``next_index``.
+    """
 
     term: int
     next_index: int
@@ -55,7 +60,7 @@ class AppendReply:
 
 @value(kw_only=False)
 class NeedSnapshot:
-    """A heartbeat of a leader whose log starts at ``first_index``, above what the peer needs next."""
+    """A heartbeat to a peer that needs entries from before the leader's ``first_index``."""
 
     term: int
     first_index: int
@@ -75,7 +80,7 @@ class Vote:
 
 @value(kw_only=False)
 class PreVote:
-    """Would you vote for me in ``term``? Binds nobody (Raft dissertation 9.6)."""
+    """Asks whether the peer would vote for the sender in ``term`` (Raft dissertation 9.6)."""
 
     term: int
     last_index: int
@@ -89,14 +94,14 @@ class PreVoteOk:
 
 @value(kw_only=False)
 class NewerTerm:
-    """Your term is old: this is mine."""
+    """Reports the sender's term to a peer whose term is stale."""
 
     term: int
 
 
 @value(kw_only=False)
 class ReadAsk:
-    """Leader to all: is your term still mine? (Raft dissertation 6.4)"""
+    """The leader's request that a voter confirm its term (Raft dissertation 6.4)."""
 
     seq: int
     term: int
@@ -111,7 +116,7 @@ class ReadAnswer:
 
 @value(kw_only=False)
 class BarrierAsk:
-    """Any node to its leader: which index must I have applied before I may read? ``term`` is the asker's own."""
+    """A request to the leader for a read index. ``term`` is the sender's current term."""
 
     seq: int
     term: int
@@ -119,7 +124,7 @@ class BarrierAsk:
 
 @value(kw_only=False)
 class BarrierAnswer:
-    """``index`` 0: no answer; ask again."""
+    """The read index. An ``index`` of 0 means that the sender is not the leader."""
 
     seq: int
     term: int
@@ -128,14 +133,16 @@ class BarrierAnswer:
 
 @value(kw_only=False)
 class Transfer:
-    """The leader of ``term`` asks the receiver, whose log is complete, to campaign now."""
+    """The leader's request that an up-to-date peer campaign now (TimeoutNow in the
+    dissertation).
+    """
 
     term: int
 
 
 @value(kw_only=False)
 class App:
-    """Bytes of the core; opaque here."""
+    """An application message, which is opaque to Raft."""
 
     payload: bytes
 
@@ -156,7 +163,8 @@ Message: TypeAlias = (
     | Transfer
     | App
 )
-Send: TypeAlias = Callable[[str, Message], None]  # to a peer; lost if there is no connection
+# Sends a message to a peer, or drops it if the peer is not connected.
+Send: TypeAlias = Callable[[str, Message], None]
 
 _APPEND: Final = 1
 # kind -> (class, number of integer fields, number of boolean fields after them)
@@ -181,7 +189,7 @@ _KIND: Final[dict[object, tuple[int, tuple[str, ...]]]] = {
 
 
 def encode(message: Message) -> bytes:
-    """The frame of ``message``."""
+    """Encode ``message`` as a frame."""
     if type(message) is Append:
         return encode_append(
             message.term,
@@ -205,18 +213,15 @@ def encode_append(
     terms: Sequence[int],
     commands: Sequence[bytes],
 ) -> bytes:
-    """The frame of an ``Append``. Terms that are all equal, the usual case, travel as one number."""
+    """Encode an ``Append``. If all terms are equal, as is usual, they are sent as one number."""
     packed: object = list(terms)
-    if terms and terms[0] == terms[-1]:  # terms never fall along a log
+    if terms and terms[0] == terms[-1]:  # Terms never decrease along a log.
         packed = terms[0]
     return pack([_APPEND, term, commit_index, prev_index, prev_term, packed, list(commands)])
 
 
 def decode(frame: bytes) -> Message:
-    """The message in ``frame``.
-
-    Raises: MessageRefused, if any part of it differs from its schema.
-    """
+    """Decode a frame. Raises: MessageRefused if it does not match its schema."""
     if len(frame) > FRAME_BYTES_MAX:
         raise MessageRefused("frame too long")
     if frame[:1] == APP_BYTE:
@@ -279,10 +284,11 @@ def _unpack(frame: bytes) -> list[Any]:
 
 
 def encode_members(members: MemberList) -> bytes:
-    """The payload of a list entry: 0x02, then ``[tag, 1, [[node, name, address, blob, s3, leaving]...]]``.
+    """Encode the payload of a member list entry.
 
-    Once the cluster was recovered: ``[tag, 2, epoch, [...]]``; until then what the release before it reads. The
-    catalog reads the same bytes when the entry is applied (``catalog/schema/codec.py``).
+    The payload is 0x02 followed by ``[tag, 1, [[node, name, address, blob, s3, leaving]...]]``.
+    After a `sos recover` it is ``[tag, 2, epoch, [...]]``; until then version 1 is written, which
+    older releases can read. The catalog decodes the same bytes when it applies the entry.
     """
     rows = [
         [m.node, m.name, m.address, m.blob_address, m.s3_address, m.leaving]
@@ -294,9 +300,10 @@ def encode_members(members: MemberList) -> bytes:
 
 
 def decode_members(payload: bytes) -> MemberList:
-    """The list in a list entry's payload.
+    """Decode the payload of a member list entry.
 
-    Raises: MessageRefused; MadeByNewer: whoever leads runs a release that this node cannot follow.
+    Raises: MessageRefused, or MadeByNewer if the leader runs a release that this node cannot
+    follow.
     """
     if payload[:1] != MEMBERS_BYTE:
         raise MessageRefused("not a member list")

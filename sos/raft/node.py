@@ -1,8 +1,17 @@
-"""One member's Raft: proposals, barriers and frames in; applied entries and frames out.
+"""``RaftNode``, the interface of the Raft package: it takes proposals, read barriers and frames.
 
-One thread calls everything. A turn (``tick``) goes: take proposals and send them; make durable and acknowledge
-what came in; let the core elect, commit and apply; make durable what is left. So followers write while the leader
-writes, and one sync serves all that came since the last turn.
+One thread makes all calls. Each ``tick`` runs these steps:
+
+1. Append the queued proposals and send them.
+
+2. Sync and acknowledge the entries that arrived since the last tick.
+
+3. Let the engine run elections, commit and apply.
+
+4. Sync the rest of the log.
+
+Followers therefore write while the leader writes, and one sync covers everything that arrived since
+the last tick.
 """
 
 from __future__ import annotations
@@ -44,11 +53,13 @@ from sos.raft.snapshot import (
     must_finish_install,
 )
 
-SWEEP_S: Final = 0.1  # how often deadlines are looked at
+SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
 
 
 class RaftNode:
-    """The facade; see the package's docstring."""
+    """One node's Raft instance. It connects the PySyncObj engine to the log, peers and state
+    machine.
+    """
 
     def __init__(
         self,
@@ -65,8 +76,11 @@ class RaftNode:
         installed_at: SnapshotPoint | None = None,
         recovered: MemberList | None = None,
     ) -> None:
-        """``members``: the list as of the machine's applied index; ``installed_at``: the snapshot it began from;
-        ``recovered``: the survivors' list of `sos recover`.
+        """Start from the journal and the state machine, and finish an interrupted snapshot install.
+
+        ``members`` is the member list at the state machine's applied index. ``installed_at`` is the
+        snapshot that the state machine started from, if any. ``recovered`` is the list of survivors
+        that `sos recover` wrote, if any.
 
         Raises: StartRefused, LogDetached.
         """
@@ -89,7 +103,8 @@ class RaftNode:
         self._feed_due = False
         self._sweep_at_s = clock.monotonic()
         self._awake = False
-        self._heir: NodeId | None = None  # of a hand-over: None, whoever is ready first
+        # The target of a leadership transfer. None selects the first peer that is up to date.
+        self._heir: NodeId | None = None
 
         check_library()
         applied = machine.applied()
@@ -168,14 +183,17 @@ class RaftNode:
             send=self._send,
             clock=clock,
             settings=settings,
-            # an answer to a former life's question must not match one of ours
+            # A random start keeps a reply to a request from before a restart from matching a new
+            # one.
             first_seq=int.from_bytes(ids.random_bytes(7), "big"),
         )
 
-    # --- what it shows ----------------------------------------------------------------------------
+    # --- state ------------------------------------------------------------------------------------
     @property
     def is_leader(self) -> bool:
-        """Only for routing: a cut-off leader believes in itself for a while. Reads take a barrier."""
+        """A routing hint only: a partitioned leader reports True for a while. Reads use
+        ``barrier``.
+        """
         return self._core.is_leader()
 
     @property
@@ -184,7 +202,7 @@ class RaftNode:
 
     @property
     def leader_silent_s(self) -> float:
-        """For how long no leader spoke to this node; 0 if it leads itself."""
+        """Seconds since this node last heard from a leader, or 0 on the leader."""
         return 0.0 if self._core.is_leader() else self._candidacy.leader_silent_s
 
     @property
@@ -197,7 +215,10 @@ class RaftNode:
 
     @property
     def acknowledged_index(self) -> int | None:
-        """No entry above it was acknowledged yet; None: this node does not lead, or cannot tell so early in its term."""
+        """An upper bound on the indexes that were acknowledged to clients.
+
+        It is None unless this node is the leader and has committed an entry of its term.
+        """
         return self._core.commit_index() if self._core.own_term_committed() else None
 
     @property
@@ -206,33 +227,34 @@ class RaftNode:
 
     @property
     def last_applied(self) -> tuple[int, int]:
-        """(index, term) of the last entry that the state machine has."""
+        """(index, term) of the last entry in the state machine."""
         return self._machine.applied()
 
     @property
     def log_end(self) -> tuple[int, int]:
-        """(index, term) of the last durable entry of this node's log."""
+        """(index, term) of the last durable entry in this node's log."""
         index = self._log.synced_index
         return index, self._log.term_at(index)
 
     @property
     def members(self) -> MemberList:
-        """The list in force, committed or not."""
+        """The effective member list, which may not be committed yet."""
         return self._membership.in_force
 
     @property
     def is_list_applied(self) -> bool:
-        """Whether the list in force is committed, and in the state machine."""
+        """Whether the effective member list is committed and applied."""
         return self._membership.is_applied
 
     def match_index(self, node: NodeId) -> int:
-        """The highest index that a fed node is known to hold durably, while this node leads."""
+        """The highest index that ``node`` is known to hold durably. Valid only on the leader."""
         return self._core.match_index(node)
 
     def held_by(self, peer: NodeId) -> int:
-        """Committed entries up to here are certainly durable at ``peer``, as far as this node can tell: 0, if not at all.
+        """The highest committed index that is known to be durable on ``peer``, or 0 if unknown.
 
-        A leader tells of no commit before its own copy is durable.
+        A follower knows this only of its leader, which announces a commit only after its own log is
+        durable.
         """
         commit_index = self._core.commit_index()
         if self._core.is_leader():
@@ -240,7 +262,10 @@ class RaftNode:
         return commit_index if peer == self._core.leader() else 0
 
     def forgot(self, peer: NodeId, index: int) -> None:
-        """The log of ``peer`` ends at ``index``, before what it acknowledged: it gets the rest again, if this node leads."""
+        """Record that the log of ``peer`` ends at ``index``, before entries that it acknowledged.
+
+        If this node is the leader, it sends the missing entries again.
+        """
         if self._core.is_leader() and self._core.match_index(peer) > index:
             self._core.forget_match(peer, index)
             self._feed.connected(peer)
@@ -249,31 +274,35 @@ class RaftNode:
 
     @property
     def has_committed_own_term(self) -> bool:
-        """Whether this node leads, and a majority has an entry of its term."""
+        """Whether this node is the leader and has committed an entry of its term."""
         return self._core.is_leader() and self._core.own_term_committed()
 
     @property
     def may_change_members(self) -> bool:
-        """Whether this leader may append a list now, and has applied the last one (protocols.md 3.2)."""
+        """Whether this leader has committed an entry of its term and applied the last member
+        list.
+        """
         return self._core.own_term_committed() and self._membership.is_applied
 
     @property
     def list_to_record(self) -> MemberList | None:
-        """What this leader must propose before any other list: the survivors' list of `sos recover`."""
+        """The survivor list from `sos recover`, which this leader must propose before any other."""
         return self._membership.unrecorded if self.has_committed_own_term else None
 
     @property
     def is_recovering(self) -> bool:
-        """Whether the log does not hold the list of `sos recover` yet: all survivors must come together first."""
+        """Whether the log still lacks the list from `sos recover`. Elections then need all
+        survivors.
+        """
         return self._membership.unrecorded is not None
 
     @property
     def unacked_bytes_peak(self) -> int:
-        """The most that was ever on the way to one peer without acknowledgement."""
+        """The most bytes that were ever in flight to one peer."""
         return self._feed.unacked_bytes_peak
 
     def peers(self) -> tuple[PeerStatus, ...]:
-        """The other members and the learners, for status."""
+        """Return the status of the other members and the learners."""
         core, leads, membership = self._core, self.is_leader, self._membership
         return tuple(
             PeerStatus(
@@ -287,25 +316,28 @@ class RaftNode:
             for node in sorted((membership.voters | membership.learners) - {self.self_id})
         )
 
-    # --- what the core of the process calls -------------------------------------------------------
+    # --- calls from the owner ---------------------------------------------------------------------
     def tick(self) -> None:
-        """One turn. Raises: FatalStop, and nothing else."""
+        """Run one tick. Call it every 20 ms and when the listener asks. Raises only FatalStop."""
         self._awake = False
         self._guarded(self._turn)
 
     def begin(self) -> None:
-        """Take part from now on: where nobody ever led, there is no leader whose silence had to be waited for."""
+        """Start taking part. In term 0 there was never a leader, so the first election comes
+        early.
+        """
         if self._core.term() == 0:
             self._candidacy.leader_is_gone()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
-        """Append ``payload`` to the log; ``done`` is called once, perhaps at once. Leader only.
+        """Append ``payload`` to the log of this leader.
 
-        Raises: FatalStop.
+        ``done`` is called exactly once, possibly before this method returns. Raises: FatalStop.
         """
         try:
             is_full = self._core.is_leader() and not self._has_entry_room()
-        except OSError as error:  # as in a turn: whoever waits for ``done`` would do so for ever
+        # Stop the process as a tick would. Otherwise the caller would wait for ``done`` forever.
+        except OSError as error:
             raise FatalStop(f"raft: {error}", exit_code=EXIT_DISK) from error
         if is_full:
             done(Refused(reason=RefusedReason.QUEUE_FULL))
@@ -314,7 +346,11 @@ class RaftNode:
             self._wake()
 
     def barrier(self, done: BarrierDone) -> None:
-        """``done(index)``: once this node applied ``index``, its state holds all acknowledged before the call."""
+        """Request a read index, on any node.
+
+        Once this node has applied the index passed to ``done``, its state includes every write that
+        was acknowledged before this call. ``done`` receives None after ``barrier_s_max``.
+        """
 
         def answered(index: int | None) -> None:
             if index is not None and index > self._core.applied_index():
@@ -323,21 +359,23 @@ class RaftNode:
             done(index)
 
         self._barriers.add(answered)
-        self._guarded(self._barriers.turn)  # at once: it needs nothing of a turn
+        self._guarded(self._barriers.turn)  # The request does not need to wait for the next tick.
 
     def send_app(self, peer: NodeId, payload: bytes) -> bool:
-        """Send bytes of the core's own; False: they certainly did not go."""
+        """Send an application message, which is opaque to Raft. False means that it was not
+        sent.
+        """
         return self._links.send(peer, m.APP_BYTE + payload)
 
     def set_learners(self, nodes: Collection[NodeId]) -> None:
-        """Nodes that are fed while this node leads, and counted for nothing."""
+        """Set the learners: nodes that receive this leader's log but count toward no quorum."""
         self._membership.set_learners(nodes)
 
     def transfer_leadership(self, to: NodeId | None = None) -> bool:
-        """Hand over to a member that holds the whole log; proposals wait meanwhile, for at most an election.
+        """Start a leadership transfer to ``to``, or to the first voter that has the whole log.
 
-        ``to``: to nobody else. Returns: whether there is somebody to hand over to. It worked when ``is_leader``
-        turns False.
+        Proposals are held for at most one election timeout. Returns False if no suitable voter is
+        connected. The transfer has succeeded when ``is_leader`` becomes False.
         """
         heirs = self._membership.connected_voters()
         if not self._core.is_leader() or not heirs or (to is not None and to not in heirs):
@@ -348,9 +386,9 @@ class RaftNode:
         return True
 
     def compact(self, durable_index: int) -> None:
-        """The state machine holds ``durable_index`` durably: entries before the one below it may go.
+        """Let the journal drop entries before ``durable_index`` - 1.
 
-        Raises: FatalStop.
+        The state machine must hold ``durable_index`` durably. Raises: FatalStop.
         """
         log = self._log
         keep_from = min(durable_index, self._core.applied_index()) - 1
@@ -358,11 +396,14 @@ class RaftNode:
             self._guarded(lambda: log.deleteEntriesTo(keep_from - log.first_index))
 
     def hold_log_from(self, index: int | None) -> None:
-        """Keep the log from ``index`` on while a snapshot of that index is being served."""
+        """Keep the log from ``index`` on while a snapshot at that index is being served."""
         self._log.hold_from(index)
 
     def snapshot_point(self, index: int | None = None) -> SnapshotPoint | None:
-        """Where a copy of the state machine at ``index`` (default: applied) stands; None if the log lacks it."""
+        """Return the log position of a snapshot at ``index``, by default the applied index.
+
+        Returns None if that index is not applied or the log no longer has its boundary entries.
+        """
         at = self._core.applied_index() if index is None else index
         if at > self._core.applied_index() or at - 1 < self._log.first_index:
             return None
@@ -373,14 +414,15 @@ class RaftNode:
     def install(
         self, point: SnapshotPoint, members: MemberList, swap: Callable[[], None]
     ) -> InstallDecision:
-        """Use a fetched copy of the state machine, if it is of use.
+        """Install a fetched snapshot if it is ahead of this node's log.
 
-        Order (protocols.md 6): the term is durable, ``swap()`` makes the copy current durably, then the journal
-        is reset. Proposals at or below its index become unknown. Raises: FatalStop.
+        First the snapshot's term is made durable. Then ``swap()`` durably makes the snapshot the
+        current state machine, and then the journal is reset. Proposals at or below the snapshot's
+        index end as ``Unknown``. Raises: FatalStop.
         """
         decision = decide_install(self._log, self._core.commit_index(), point)
         if decision is InstallDecision.INSTALL and not self._has_entry_room():
-            # The journal begins a segment, and there is no way back by then.
+            # Resetting the journal allocates a segment, and by then the swap cannot be undone.
             return InstallDecision.IGNORE
         if decision is InstallDecision.RAISE_COMMIT:
             self._following.told_commit(point.index)
@@ -390,15 +432,15 @@ class RaftNode:
         return decision
 
     def close(self) -> None:
-        """Answer everybody who waits, and close the journal. Raises: FatalStop."""
+        """Answer all pending proposals and barriers, and close the journal. Raises: FatalStop."""
         self._proposals.close()
         self._barriers.close()
         self._guarded(self._log.sync)
         self._guarded(self._log.close)
 
-    # --- what the links call ----------------------------------------------------------------------
+    # --- calls from the transport -----------------------------------------------------------------
     def on_connected(self, peer: NodeId) -> None:
-        """A new connection; what was sent over an older one may be lost."""
+        """Handle a new connection. Frames sent on an earlier connection may have been lost."""
         self._core.use_clock()
         self._core.set_connected(peer, True)
         self._following.connected()
@@ -408,7 +450,7 @@ class RaftNode:
             self._wake()
 
     def on_disconnected(self, peer: NodeId) -> None:
-        """No connection any more."""
+        """Handle the loss of the connection to ``peer``."""
         self._core.use_clock()
         self._core.set_connected(peer, False)
         if peer == self._core.leader():
@@ -416,20 +458,20 @@ class RaftNode:
             self._barriers.leader_is_gone()
 
     def on_frame(self, peer: NodeId, frame: bytes) -> None:
-        """One frame, in order within its connection. Raises: MessageRefused (close it), FatalStop."""
+        """Handle one frame. Raises: MessageRefused (close the connection), FatalStop."""
         message = m.decode(frame)
         self._guarded(lambda: self._receive(peer, message))
 
-    # --- the turn ---------------------------------------------------------------------------------
+    # --- the tick ---------------------------------------------------------------------------------
     def _turn(self) -> None:
         core, log = self._core, self._log
-        self._links.flush()  # answers to what came since the last turn do not wait for this one
+        self._links.flush()  # Replies queued since the last tick must not wait for this one.
         self._candidacy.turn()
         if self._proposals.are_queued and self._proposals.take():
-            self.send_appends()  # at once: the library would wait for its next heartbeat
-            self._links.flush()  # before the own sync, which blocks this thread
+            self.send_appends()  # PySyncObj would wait for its next heartbeat.
+            self._links.flush()  # Send before the local sync blocks this thread.
         if self._following.flush_replies():
-            self._links.flush()  # an acknowledgement does not wait for apply
+            self._links.flush()  # An acknowledgement must not wait for apply.
         self._following.advance_commit()
         core.library_tick()
         if core.is_leader():
@@ -437,7 +479,7 @@ class RaftNode:
         else:
             self._proposals.refuse_queued()
         self._barriers.turn()
-        log.sync()  # the leader's own copy, while the followers write theirs
+        log.sync()  # The leader syncs its log while the followers write theirs.
         self._following.flush_replies()
         now = self._clock.monotonic()
         if now >= self._sweep_at_s:
@@ -462,24 +504,24 @@ class RaftNode:
                 self._send(peer, m.Transfer(self._core.term()))
                 return
 
-    # --- hooks of the core ------------------------------------------------------------------------
+    # --- hooks that the engine calls --------------------------------------------------------------
     def may_campaign(self) -> bool:
         has_room = self.room_bytes() >= self._settings.vote_room_bytes
         return has_room and self._candidacy.may_campaign()
 
     def before_leading(self) -> None:
-        """Everything that belonged to an earlier leadership is void."""
+        """Discard the state left from an earlier term as leader."""
         self._feed.reset()
         self._membership.before_leading()
 
     def send_appends(self) -> None:
-        """Entries or a heartbeat to everybody who is connected."""
+        """Send entries or a heartbeat to every connected replication target."""
         self._core.next_heartbeat_in(self._settings.heartbeat_s)
         for peer in self._membership.fed_peers():
             self._feed_on(self._feed.send_to(peer))
 
     def _feed_on(self, due_in_s: float | None) -> None:
-        """Take a turn when the next part is due."""
+        """Schedule a tick for when the next append is due."""
         if due_in_s is None:
             return
         self._feed_due = True
@@ -496,7 +538,9 @@ class RaftNode:
         self._links.flush()
 
     def core_send(self, node: NodeId, message: Mapping[str, object]) -> None:
-        """The few messages that the core makes itself; acknowledgements wait for the sync."""
+        """Send a message that PySyncObj produced. Append replies are held until the log is
+        synced.
+        """
         kind = message["type"]
         if kind == "next_node_idx":
             next_index, success = message["next_node_idx"], message["success"]
@@ -513,11 +557,11 @@ class RaftNode:
         else:
             raise FatalStop(f"raft: the core sends {kind}", exit_code=EXIT_BUG)
 
-    # --- frames -----------------------------------------------------------------------------------
+    # --- incoming messages ------------------------------------------------------------------------
     def _receive(self, peer: NodeId, message: m.Message) -> None:
         core = self._core
         if self._lacks_vote_room(message):
-            return  # as if it had not come yet
+            return  # Drop the message, as the network might have.
         match message:
             case m.App():
                 self.on_app(peer, message.payload)
@@ -571,7 +615,9 @@ class RaftNode:
         return self.room_bytes() >= self._settings.entry_room_bytes
 
     def _lacks_vote_room(self, message: m.Message) -> bool:
-        """Whether ``message`` may want a vote or a term written, and the disk has no room even for that."""
+        """Whether ``message`` may require writing a term or vote while the disk has no space for
+        it.
+        """
         match message:
             case m.App() | m.ReadAsk() | m.BarrierAsk() | m.BarrierAnswer() | m.PreVote():
                 return False
@@ -590,13 +636,14 @@ class RaftNode:
             self._feed_due |= self._feed.replied(peer, reply)
 
     def _adopt(self, peer: NodeId, term: int) -> None:
-        """Whoever knows a higher term ends ours."""
+        """Step down into ``term`` if it is higher than the current term."""
         if term > self._core.term():
             self._core.adopt_term(peer, term)
 
     # --- helpers ----------------------------------------------------------------------------------
     def _install(self, point: SnapshotPoint, members: MemberList, swap: Callable[[], None]) -> None:
-        # its source may follow a leader that this node never heard: a log must not be newer than the vote
+        # The snapshot may come from a term that this node has never seen. The log's last term must
+        # not exceed the term in the vote file.
         self._adopt(self.self_id, point.term)
         swap()
         assert self._machine.applied() == (point.index, point.term)
@@ -607,7 +654,9 @@ class RaftNode:
         self._following.installed(point.index)
 
     def _guarded(self, action: Callable[[], None]) -> None:
-        """Whatever goes wrong inside ends the process: replicas must not drift apart. Raises: FatalStop."""
+        """Run ``action`` and turn every exception into FatalStop, so that replicas cannot
+        diverge.
+        """
         self._core.use_clock()
         try:
             action()
@@ -630,7 +679,8 @@ class RaftNode:
 
 
 def _finish_install(log: Log, point: SnapshotPoint) -> None:
-    """Reset the journal to what an installed copy begins with. Raises: FatalStop, DiskFull."""
+    """Reset the journal to the boundary entries of a snapshot. Raises: FatalStop, DiskFull."""
     if point.term > log.getCurrentTerm():
-        log.setCurrentTerm(point.term, None)  # first: a log must not be newer than the vote
+        # The term comes first: the log's last term must not exceed the term in the vote file.
+        log.setCurrentTerm(point.term, None)
     log.reset_to(list(point.entries))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class PreVoteRound:
-    """The candidate's side: grants of one round, which ends after ``round_s``."""
+    """The grants that a candidate has collected in one pre-vote round of ``round_s`` seconds."""
 
     round_s: float
     resend_s: float
@@ -24,9 +24,9 @@ class PreVoteRound:
     def due(
         self, *, now_s: float, term: int, voters: Set[str], self_node: str, needs_all: bool = False
     ) -> bool:
-        """Whether a majority of ``voters`` would vote for us in ``term``; consumes the round if so.
+        """Whether a quorum would vote for this node in ``term``. A True result ends the round.
 
-        ``needs_all``: no entry that any of them has may be missing here, so each must say that none is.
+        With ``needs_all``, every voter must grant, which shows that none has a more up-to-date log.
         """
         if self.term != term or now_s - self._started_s >= self.round_s:
             self.term, self._started_s, self._sent_s = term, now_s, float("-inf")
@@ -38,7 +38,7 @@ class PreVoteRound:
         return True
 
     def ask(self, *, now_s: float) -> bool:
-        """Whether to send the question (again): one that came too early was not answered."""
+        """Whether to send or resend the request. Peers ignore a request that arrives too early."""
         if now_s - self._sent_s < self.resend_s:
             return False
         self._sent_s = now_s
@@ -57,9 +57,9 @@ def grants_pre_vote(
     election_s_min: float,
     leads_with_quorum: bool,
 ) -> bool:
-    """Whether to help a candidate; logs are (last term, last index).
+    """Whether to grant a pre-vote. Each log is given as (last term, last index).
 
-    The list in force is not asked: votes are granted by log alone (protocols.md 1.5).
+    As with votes, it does not matter whether the candidate is in this node's member list.
     """
     if candidate_log < own_log:
         return False

@@ -1,4 +1,4 @@
-"""From a proposal to its outcome: queued, appended by a leader, answered when its index is applied."""
+"""Tracks each proposal from the leader's queue through the log to its outcome."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PROPOSED_KINDS: Final = {kind.value: kind for kind in EntryKind if kind is not E
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """A proposal that is in the log."""
+    """A proposal that is in the log and waits to be applied."""
 
     term: int
     done: ProposeDone
@@ -36,7 +36,7 @@ class _Waiting:
 
 
 class Proposals:
-    """Every proposal gets exactly one outcome, at the latest by its deadline."""
+    """Gives every proposal exactly one outcome, no later than its deadline."""
 
     def __init__(
         self,
@@ -53,8 +53,9 @@ class Proposals:
         self._clock = clock
         self._settings = settings
         self._queue: deque[tuple[bytes, ProposeDone]] = deque()
-        self._waiting: dict[int, _Waiting] = {}  # by index, in order of time
-        self.held_until_s = float("-inf")  # a hand-over is under way
+        self._waiting: dict[int, _Waiting] = {}  # Keyed by log index, oldest first.
+        # Proposals stay queued until this time, for a leadership transfer.
+        self.held_until_s = float("-inf")
 
     @property
     def are_queued(self) -> bool:
@@ -65,7 +66,7 @@ class Proposals:
         return self.held_until_s > self._clock.monotonic()
 
     def add(self, payload: bytes, done: ProposeDone) -> bool:
-        """Queue ``payload``; False if it was refused at once."""
+        """Queue ``payload``. Returns False if it was refused at once."""
         assert payload[0] in PROPOSED_KINDS
         hit("raft.propose.before")
         if not self._core.is_leader():
@@ -78,7 +79,7 @@ class Proposals:
         return True
 
     def take(self) -> bool:
-        """Append what waits to the log; True if there is something new to send."""
+        """Append the queued proposals to the log. Returns True if there are new entries to send."""
         core, log, queue = self._core, self._log, self._queue
         if not core.is_leader():
             self.refuse_queued()
@@ -99,7 +100,8 @@ class Proposals:
                 done(Refused(reason=RefusedReason.MEMBERS_RULE))
                 continue
             log.add(COMMAND + payload, index, term)
-            replaced = self._waiting.pop(index, None)  # of an earlier term, cut since
+            # A proposal from an earlier term whose entry was truncated.
+            replaced = self._waiting.pop(index, None)
             if replaced is not None:
                 replaced.done(Unknown())
             self._waiting[index] = _Waiting(term, done, deadline_s)
@@ -109,7 +111,11 @@ class Proposals:
         return is_new
 
     def answer(self, entries: Sequence[Entry], results: Sequence[object]) -> None:
-        """``entries`` were applied. Another term's entry at a proposal's index: it never will be."""
+        """Answer the proposals at the indexes of the applied ``entries``.
+
+        If the entry is from another term, it replaced the proposal, which can then never be
+        applied.
+        """
         waiting = self._waiting
         if not waiting:
             return
@@ -123,12 +129,14 @@ class Proposals:
                 waiter.done(Refused(reason=RefusedReason.DISCARDED))
 
     def skipped_to(self, index: int) -> None:
-        """A snapshot jumped over everything up to ``index``: nobody will see what was applied there."""
+        """End the proposals up to ``index`` as unknown, because a snapshot skipped their
+        results.
+        """
         for at in [at for at in self._waiting if at <= index]:
             self._waiting.pop(at).done(Unknown())
 
     def sweep(self, now: float) -> None:
-        """End what waits too long."""
+        """End the proposals whose deadline has passed as unknown."""
         while self._waiting:
             index = next(iter(self._waiting))
             if self._waiting[index].deadline_s > now:
@@ -136,12 +144,12 @@ class Proposals:
             self._waiting.pop(index).done(Unknown())
 
     def refuse_queued(self) -> None:
-        """What is not in the log has certainly no effect."""
+        """Refuse the queued proposals. They never reached the log, so the refusal is definite."""
         while self._queue:
             self._queue.popleft()[1](Refused(reason=RefusedReason.NOT_LEADER))
 
     def close(self) -> None:
-        """Answer everybody."""
+        """Answer all pending proposals."""
         self.refuse_queued()
         for waiting in self._waiting.values():
             waiting.done(Unknown())

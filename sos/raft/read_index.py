@@ -1,10 +1,13 @@
-"""Batched read index: rounds of a leader, questions of any node. Pure.
+"""Linearizable reads with a batched read index (Raft dissertation 6.4).
 
-No clock decides anything (a lease gave 208-290 ms of stale reads in 8 of 8 runs, pysyncobj.md 6): a round's
-index was the leader's commit index when the round began, and holds once a majority said *after* the
-question that the leader's term is still theirs. Any later leader needed a durable higher term on one of them.
-A node's question to its leader carries the term the node is in: it is itself a confirmation, given after all who
-wait for its answer began. With three voters that and the leader's own are the majority, and no round is needed.
+The leader notes its commit index and starts a round that asks each voter for its term. The index is
+valid once a quorum has confirmed the leader's term, because a later leader would have needed a
+durable higher term on one of those nodes. Safety does not depend on clocks; a leader lease would
+allow stale reads.
+
+A follower asks the leader for the index. Its request carries its own term and is sent after its
+callers started waiting, so the request counts as a confirmation. With three voters, the follower
+and the leader form a quorum and no round is needed.
 """
 
 from __future__ import annotations
@@ -28,10 +31,11 @@ class _Round(Generic[Waiter]):
 
 @dataclass(slots=True)
 class ReadRounds(Generic[Waiter]):
-    """The leader's side. All waiters that came before a round began share it."""
+    """The leader's confirmation rounds. Waiters that arrived before a round started share it."""
 
-    seq: int  # starts at random: an answer to a former life's question must not match
-    # A round without a majority for this long is asked again, or the next one begins.
+    # Starts at a random value, so that a reply to a round from before a restart cannot match.
+    seq: int
+    # After this long without a quorum, the round is repeated or the next one starts.
     again_s: float
     _waiting: list[Waiter] = field(default_factory=list)
     _rounds: list[_Round[Waiter]] = field(default_factory=list)
@@ -40,7 +44,10 @@ class ReadRounds(Generic[Waiter]):
         self._waiting.append(waiter)
 
     def begin(self, *, now_s: float, term: int, commit_index: int) -> int | None:
-        """The number of a round to ask for now: a new one if anybody waits, else the last one again; none beside a young one."""
+        """Return the number of the round to send now, or None while a recent round is in flight.
+
+        New waiters get a new round. Without new waiters, the last round is repeated.
+        """
         if self.idle or (self._rounds and now_s - self._rounds[-1].asked_s < self.again_s):
             return None
         if not self._waiting:
@@ -52,16 +59,18 @@ class ReadRounds(Generic[Waiter]):
         return self.seq
 
     def answered(self, node: str, seq: int, term: int) -> None:
-        """``node`` said, after the question of round ``seq``, that ``term`` is its own."""
+        """Record that ``node`` was in ``term`` when it received round ``seq``."""
         for round_ in self._rounds:
-            # a later confirmation is also one after an earlier question
+            # A confirmation also counts for all earlier rounds.
             if round_.seq <= seq and round_.term == term:
                 round_.confirmed.add(node)
 
     def finished(
         self, *, term: int, voters: Set[str], self_node: str
     ) -> list[tuple[int, list[Waiter]]]:
-        """Rounds of ``term`` that a majority of ``voters`` confirmed, each with its index."""
+        """Remove and return the index and waiters of each round of ``term`` that a quorum
+        confirmed.
+        """
         done: list[tuple[int, list[Waiter]]] = []
         open_: list[_Round[Waiter]] = []
         for round_ in self._rounds:
@@ -74,12 +83,12 @@ class ReadRounds(Generic[Waiter]):
 
     @staticmethod
     def is_confirmed(current: bool, confirmed: Set[str], voters: Set[str], self_node: str) -> bool:
-        """Whether a majority, self included, stood by the leader's term after the question."""
+        """Whether a quorum, including this node, has confirmed the current term."""
         count = len((confirmed | {self_node}) & voters)
         return current and count * 2 > len(voters)
 
     def take_all(self) -> list[Waiter]:
-        """Everybody who waits, because leadership is gone or for a look at deadlines."""
+        """Remove and return all waiters."""
         waiters = [waiter for round_ in self._rounds for waiter in round_.waiters] + self._waiting
         self._rounds, self._waiting = [], []
         return waiters
@@ -89,7 +98,9 @@ class ReadRounds(Generic[Waiter]):
         return not self._rounds and not self._waiting
 
     def drop(self, is_late: Callable[[Waiter], bool]) -> list[Waiter]:
-        """Take out those who wait too long; a round that nobody waits for any more goes too."""
+        """Remove and return the expired waiters, and discard the rounds that have no waiter
+        left.
+        """
         late = [waiter for waiter in self._waiting if is_late(waiter)]
         self._waiting = [waiter for waiter in self._waiting if not is_late(waiter)]
         for round_ in self._rounds:
@@ -101,7 +112,7 @@ class ReadRounds(Generic[Waiter]):
 
 @dataclass(frozen=True, slots=True)
 class LocalBarrier:
-    """A caller on this node. ``deadline_s``: then the answer is None."""
+    """A caller on this node. It receives None at ``deadline_s``."""
 
     done: Callable[[int | None], None]
     deadline_s: float
@@ -109,7 +120,7 @@ class LocalBarrier:
 
 @dataclass(frozen=True, slots=True)
 class RemoteBarrier:
-    """A peer's question ``seq``; the peer keeps its own deadline and asks again."""
+    """A peer's request number ``seq``. The peer has its own deadline and retries."""
 
     node: str
     seq: int
@@ -118,17 +129,17 @@ class RemoteBarrier:
 
 @dataclass(slots=True)
 class BarrierQuestions:
-    """The asking side of a node that does not lead: one question at a time, for all who wait."""
+    """A follower's read index requests. One request at a time serves all waiters."""
 
-    seq: int  # starts at random, as above
+    seq: int  # Starts at a random value, as in ``ReadRounds``.
     again_s: float
-    pause_s: float  # after "no answer", so that asking does not go round at the speed of the link
+    pause_s: float  # The delay after a rejection, which keeps retries from spinning.
     _waiting: list[LocalBarrier] = field(default_factory=list)
-    # Each with the first question that was asked after it came.
+    # Each waiter with the number of the first request that was sent after it arrived.
     _asked: list[tuple[int, LocalBarrier]] = field(default_factory=list)
     _not_before_s: float = float("-inf")
     _again_at_s: float = float("inf")
-    _term: int = 0  # of the leader that is asked
+    _term: int = 0  # The term of the leader that the requests go to.
 
     def add(self, waiter: LocalBarrier) -> None:
         self._waiting.append(waiter)
@@ -138,13 +149,13 @@ class BarrierQuestions:
         return not self._waiting and not self._asked
 
     def follow(self, term: int) -> None:
-        """The leader of ``term`` is the one to ask: nobody waits for an earlier one, who may be silent."""
+        """Switch to the leader of ``term``, without waiting for a reply from an earlier leader."""
         if term != self._term:
             self._term, self._not_before_s = term, float("-inf")
             self.put_back()
 
     def next_question(self, *, now_s: float) -> int | None:
-        """The number of a question to ask now; none beside a young one without answer."""
+        """Return the number of the request to send now, or None while a recent one is in flight."""
         if self.idle or now_s < self._not_before_s or (self._asked and now_s < self._again_at_s):
             return None
         self.seq += 1
@@ -153,7 +164,11 @@ class BarrierQuestions:
         return self.seq
 
     def answered(self, seq: int) -> list[LocalBarrier]:
-        """Those who came before question ``seq``, also if it was repeated since: a far leader's answers are all late."""
+        """Remove and return the waiters that arrived before request ``seq`` was sent.
+
+        The reply counts even if the request was repeated since, because every reply from a distant
+        leader is that late.
+        """
         if seq > self.seq:
             return []
         served = [waiter for first, waiter in self._asked if first <= seq]
@@ -161,24 +176,24 @@ class BarrierQuestions:
         return served
 
     def unanswered(self, seq: int, *, now_s: float) -> None:
-        """The leader of question ``seq`` is none: ask again after a pause."""
+        """Retry after a pause, because the recipient of request ``seq`` is not the leader."""
         if seq == self.seq and self._asked:
             self._not_before_s = now_s + self.pause_s
             self.put_back()
 
     def put_back(self) -> None:
-        """No answer will come to the present question: ask again."""
+        """Abandon the request in flight and queue its waiters for the next one."""
         self._waiting = self.take_all()
-        self.seq += 1  # a late answer is answer to nothing
+        self.seq += 1  # A late reply then matches no waiter.
 
     def take_all(self) -> list[LocalBarrier]:
-        """Everybody who waits."""
+        """Remove and return all waiters."""
         waiters = self._all()
         self._asked, self._waiting = [], []
         return waiters
 
     def drop(self, is_late: Callable[[LocalBarrier], bool]) -> list[LocalBarrier]:
-        """Take out those who wait too long."""
+        """Remove and return the expired waiters."""
         late = [waiter for waiter in self._all() if is_late(waiter)]
         if late:
             self._asked = [(first, waiter) for first, waiter in self._asked if not is_late(waiter)]

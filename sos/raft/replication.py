@@ -1,4 +1,4 @@
-"""How a leader feeds its peers: pipelined appends within a window of unacknowledged bytes."""
+"""The leader's side of replication: pipelined appends within a window of unacknowledged bytes."""
 
 from __future__ import annotations
 
@@ -13,24 +13,25 @@ from sos.raft.engine import SosRaft
 from sos.raft.messages import AppendReply, NeedSnapshot, encode, encode_append
 
 ENTRIES_PER_APPEND: Final = 4096
-_ROUNDING_S: Final = 1e-4  # of timers: one that comes so early is not set again
+_ROUNDING_S: Final = 1e-4  # A timer that fires less than this early is not set again.
 
 
 @dataclass(slots=True)
 class _Peer:
-    """What is on the way to one peer.
+    """The replication state of one peer.
 
-    ``probing``: after a refusal or on a new connection only heartbeats go, until one is accepted. Otherwise
-    each of many refusals in flight would send the same megabytes again.
+    After a rejection or a reconnect the peer is ``probing``: it gets only heartbeats until it
+    accepts one. Otherwise each of many rejections in flight would resend the same megabytes.
     """
 
     probing: bool = False
-    rests_until_s: float = 0.0  # before that it gets no further part
-    # A learner rests for longer, but only while the log ends before that index: it must gain on the leader.
+    rests_until_s: float = 0.0  # No entries are sent before this time.
+    # A learner has a longer pause, which ends early when the log reaches this index, so that the
+    # learner still gains on the leader.
     lingers_until_s: float = 0.0
     lingers_until_index: int = 0
     unacked_bytes: int = 0
-    # (last index, bytes) of each append.
+    # (last index, bytes) of each append in flight.
     sent: deque[tuple[int, int]] = field(default_factory=deque)
 
     def clear(self) -> None:
@@ -43,7 +44,7 @@ class _Peer:
 
 
 class Feed:
-    """Sends what each peer lacks; knows nothing of votes or commit."""
+    """Sends each peer the entries that it lacks. It has no part in elections or the commit rule."""
 
     def __init__(
         self,
@@ -56,7 +57,7 @@ class Feed:
         can_spare: Callable[[NodeId], bool],
         is_learner: Callable[[NodeId], bool],
     ) -> None:
-        """``can_spare``: whether writes go on without that peer, so that it can wait."""
+        """``can_spare`` returns whether a quorum exists without a peer, which can then be paced."""
         self._core = core
         self._clock = clock
         self._log = log
@@ -71,19 +72,21 @@ class Feed:
         self.unacked_bytes_peak = 0
 
     def reset(self) -> None:
-        """A new leader assumes that everybody holds its log; refusals correct that."""
+        """Start a term by assuming that every peer has the whole log. Rejections correct that."""
         self._peers.clear()
 
     def set_limits(self, limits: dict[NodeId, int]) -> None:
-        """A member that an uncommitted list removes gets nothing from that list's index on (protocols.md 3.4)."""
+        """Set the last index that each departing member may receive (see
+        ``Membership.see_out``).
+        """
         self._limits = limits
 
     def set_limit(self, peer: NodeId, last_index: int) -> None:
-        """Let one such member have entries up to ``last_index``."""
+        """Let a departing member receive the entries up to ``last_index``."""
         self._limits[peer] = last_index
 
     def connected(self, peer: NodeId) -> None:
-        """Whatever was on the way is gone."""
+        """Start probing ``peer``, because the appends on its old connection may be lost."""
         state = self._peers.setdefault(peer, _Peer())
         state.clear()
         state.probing = True
@@ -92,7 +95,7 @@ class Feed:
             self._core.set_next_index(peer, match + 1)
 
     def replied(self, peer: NodeId, reply: AppendReply) -> bool:
-        """Take an answer of this term; True if more can be sent now."""
+        """Handle a reply from the current term. Returns True if more can be sent now."""
         core = self._core
         state = self._peers.setdefault(peer, _Peer())
         next_before = core.next_index(peer)
@@ -106,12 +109,13 @@ class Feed:
             },
         )
         if not reply.success and not reply.reset:
-            return False  # heard, and not taken: it has no room for entries now
+            return False  # The peer is alive but has no disk space for entries.
         match = core.match_index(peer)
         if reply.success:
             state.probing = False
             state.acked(match)
-            # the library goes back to what is acknowledged and sends again what is still on its way
+            # PySyncObj resets the next index to the acknowledged one, which would resend the
+            # entries in flight.
             core.set_next_index(peer, max(next_before, match + 1))
         elif reply.reset:
             state.probing = True
@@ -121,11 +125,11 @@ class Feed:
             )
         next_index = core.next_index(peer)
         if next_index <= self._copied_to:
-            return False  # it needs a snapshot; heartbeats tell it so
+            return False  # The peer needs a snapshot, and the heartbeats report that to it.
         return state.probing or next_index <= self._log.last_index
 
     def catch_up(self, peer: NodeId) -> float | None:
-        """As ``send_to`` if ``peer`` lacks entries or is probed; no heartbeat for its own sake."""
+        """Like ``send_to``, but send nothing to a peer that is up to date and not being probed."""
         is_behind = self._core.next_index(peer) <= self._log.last_index
         state = self._peers.setdefault(peer, _Peer())
         if not state.probing and not is_behind:
@@ -133,12 +137,13 @@ class Feed:
         return self._rest_s(state) or self.send_to(peer)
 
     def send_to(self, peer: NodeId) -> float | None:
-        """Send ``peer`` the next part of what it lacks, or a heartbeat.
+        """Send ``peer`` the next batch of entries that it lacks, or a heartbeat.
 
-        One that is behind, and not needed, rests after each part: a request of a client takes several turns of the leader,
-        and each would send a part more, 1 to 3 ms of reading, packing and sealing.
+        A lagging peer that the quorum does not need gets a pause after each batch. A client request
+        takes several ticks, and each tick would otherwise spend 1 to 3 ms on another batch.
 
-        Returns: in how many seconds it can have more; ``None``: it has all, or has to answer first.
+        Returns the seconds until the next batch is due, or None if the peer is up to date or must
+        reply first.
         """
         core, log, settings = self._core, self._log, self._settings
         state = self._peers.setdefault(peer, _Peer())
@@ -154,7 +159,7 @@ class Feed:
             entries = self._read(next_index, stop, min(room, settings.part_bytes))
         size_bytes = sum([len(entry[0]) for entry in entries])
         if size_bytes > room and state.unacked_bytes:
-            entries = []  # one entry larger than what is left of the window
+            entries = []  # The entry is larger than the rest of the window.
         if not self._send(peer, self._append_frame(next_index - 1, entries)) or not entries:
             return rest_s or None
         next_index = entries[-1][1] + 1
@@ -173,10 +178,11 @@ class Feed:
 
     @property
     def _copied_to(self) -> int:
-        """Who needs this entry, or one before it, gets a copy of the state machine.
+        """The highest index that a peer can get only through a snapshot.
 
-        It is the first of the log: nothing before it tells whether it fits. Where `sos recover` made a log again from a
-        catalog, the second one is no more than a place, too: there the first one has term 0.
+        It is normally the log's first index, because that entry has no predecessor to match
+        against. If `sos recover` rebuilt the log from a catalog, the first entry has term 0 and the
+        second is also a placeholder.
         """
         first = self._log.first_index
         return first + 1 if first > 1 and self._log.term_at(first) == 0 else first
@@ -192,7 +198,7 @@ class Feed:
         return self._log.read_entries(first, min(stop - first, ENTRIES_PER_APPEND), bytes_max)
 
     def _append_frame(self, prev_index: int, entries: Sequence[Entry]) -> bytes:
-        """The frame; the same for all peers that are equally far, so it is packed once."""
+        """Encode an append. The last frame is cached for other peers at the same position."""
         core = self._core
         key = (core.term(), core.commit_index(), prev_index, len(entries))
         if key != self._frame_key:

@@ -1,7 +1,7 @@
-"""Rules of snapshots that travel out of band: what a copy carries, and what may be done with one. Pure.
+"""The rules for installing a snapshot, which is a copy of the state machine sent out of band. Pure.
 
-The state machine itself is the snapshot. The library's way commits whatever is in the receiver's own log
-while a snapshot comes (pysyncobj.md 1.3) and throws away acknowledged entries behind it.
+PySyncObj's own snapshots are not used. While one is in transit, the library commits whatever the
+receiver's log contains, and it then discards acknowledged entries after the snapshot.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import TypeAlias
 from sos.raft.api import LogDetached
 from sos.raft.append_check import LogView
 
-BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # command, index, term
+BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # (command, index, term)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotPoint:
-    """Where a copy of the state machine stands in the log: entries S-1 and S travel with the copy."""
+    """The log position of a snapshot at index S. Entries S-1 and S are sent with the snapshot."""
 
     index: int
     term: int
@@ -31,15 +31,19 @@ class SnapshotPoint:
 
 
 class InstallDecision(Enum):
-    """What a received copy is good for."""
+    """What to do with a received snapshot."""
 
-    IGNORE = "ignore"  # this node has committed as much
-    RAISE_COMMIT = "raise_commit"  # the log holds entry S: only the commit index moves
+    IGNORE = "ignore"  # This node has already committed the snapshot's index.
+    RAISE_COMMIT = "raise_commit"  # The log contains entry S, so only the commit index advances.
     INSTALL = "install"
 
 
 def decide_install(log: LogView, commit_index: int, point: SnapshotPoint) -> InstallDecision:
-    """Keep a log that holds entry S with the same term: what follows S there may be acknowledged (Raft, 7)."""
+    """Decide how to use a snapshot (Raft paper, section 7).
+
+    A log that contains the snapshot's last entry is kept, because later entries may be
+    acknowledged.
+    """
     if point.index <= commit_index:
         return InstallDecision.IGNORE
     if holds(log, point.index, point.term):
@@ -50,37 +54,42 @@ def decide_install(log: LogView, commit_index: int, point: SnapshotPoint) -> Ins
 def must_finish_install(
     log: LogView, applied: tuple[int, int], point: SnapshotPoint | None
 ) -> bool:
-    """Whether a crash cut an install between the new catalog and the journal's reset (protocols.md 6).
+    """Whether a crash interrupted an install after the catalog swap and before the journal reset.
 
-    ``point``: what the catalog says it was installed at; None if it grew from the formation record. A catalog
-    that has applied more since then was reset already: there a journal that does not fit is damage.
+    ``point`` is the snapshot that the catalog started from, or None if it started from the
+    formation record. If the catalog has applied entries since, the reset had completed, and a
+    mismatch with the journal is corruption.
     """
     if point is None or applied != (point.index, point.term):
         return False
     if log.last_index < log.first_index:
-        return False  # no install leaves it empty: it was lost, and its votes with it
-    # No install begins before the log does: such a catalog was put back.
+        # An install never leaves the log empty. The journal was lost, along with the votes.
+        return False
+    # A snapshot is never installed before the start of the log. Such a catalog was rolled back.
     return point.index >= log.first_index and not holds(log, point.index, point.term)
 
 
 def check_attached(log: LogView, applied: tuple[int, int]) -> None:
-    """The log continues the state machine.
+    """Check that the log contains the last applied entry.
 
-    Raises: LogDetached, if the entry applied last is not in the log: this node lost something.
+    Raises: LogDetached if it does not, which means that this node has lost data.
     """
     if not holds(log, *applied):
         raise LogDetached(misfit_words(log, applied))
 
 
 def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool) -> bool:
-    """Whether a start on these two passes ``check_attached``. ``is_as_installed``: the catalog is a copy, and applied nothing."""
+    """Whether a start with this log and state machine would pass ``check_attached``.
+
+    ``is_as_installed`` means that the catalog is a snapshot and has applied nothing since.
+    """
     if log.last_index < log.first_index:
-        return applied[0] <= 1  # the start writes the first entry
+        return applied[0] <= 1  # Start-up writes the first entry.
     return (is_as_installed and applied[0] >= log.first_index) or holds(log, *applied)
 
 
 def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
-    """For a log that does not continue the state machine."""
+    """Describe a log that does not contain the last applied entry."""
     return (
         f"catalog is at entry {applied[0]} of term {applied[1]}, which the journal "
         f"({log.first_index} to {log.last_index}) does not hold"
@@ -88,5 +97,5 @@ def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
 
 
 def holds(log: LogView, index: int, term: int) -> bool:
-    """Whether the log has that very entry."""
+    """Whether the log contains the entry with this index and term."""
     return log.first_index <= index <= log.last_index and log.term_at(index) == term

@@ -1,9 +1,9 @@
-"""The journal's bytes: segment headers, records, the vote and the progress sector. Pure.
+"""The journal's on-disk format: segment headers, records, the vote and the progress sector. Pure.
 
-A segment is a header of one sector and records behind it, each byte written once. A record's CRC starts
-from a seed that no other segment of this node has, so bytes of another segment never parse here. Each
-record also says up to which offset its segment was durable when it was written: that tells a torn tail
-(nothing behind the gap knows of a sync past it) from damage (something does).
+A segment is a one-sector header followed by records, which are never overwritten. Each segment
+seeds its record CRCs differently, so leftover bytes from another segment never parse. Each record
+also stores the offset up to which the segment was durable when the record was written. A gap is
+corruption if a later record shows a sync past it, and a torn tail otherwise.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from zlib import crc32
 
 from sos.base.features import check_version
 
-Entry = tuple[bytes, int, int]  # command, index, term: the shape PySyncObj reads by position
+Entry = tuple[bytes, int, int]  # (command, index, term). PySyncObj reads the fields by position.
 
-HEADER_BYTES: Final = 512  # one sector: a torn write leaves it whole or absent
+HEADER_BYTES: Final = 512  # One sector, which a torn write leaves either whole or absent.
 SECTOR_BYTES: Final = 512
-RECORD_BYTES: Final = 32  # in front of each payload
+RECORD_BYTES: Final = 32  # The record header that precedes each payload.
 FORMAT_VERSION: Final = 1
-RECORD_PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024  # bounds what a damaged length can ask for
+# Limits the read that a corrupt length field can cause.
+RECORD_PAYLOAD_BYTES_MAX: Final = 64 * 1024 * 1024
 
 _SEGMENT_MAGIC: Final = b"SOSJRNL\x00"
 _VOTE_MAGIC: Final = b"SOSVOTE\x00"
@@ -30,7 +31,7 @@ _PROGRESS_MAGIC: Final = b"SOSPROG\x00"
 RECORD_MAGIC: Final = b"\xc5SJ\xa9"
 
 _HEADER: Final = struct.Struct("<8sII16sQQQQ")
-_RECORD_HEAD: Final = struct.Struct("<4sI")  # magic, CRC of all that follows
+_RECORD_HEAD: Final = struct.Struct("<4sI")  # magic, CRC of the rest of the record
 _RECORD_TAIL: Final = struct.Struct("<IIQQ")  # payload bytes, durable offset, index, term
 _RECORD: Final = struct.Struct("<4sIIIQQ")
 _VOTE: Final = struct.Struct("<8sI16sQi")
@@ -41,10 +42,11 @@ _BASE: Final = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentHeader:
-    """The first sector of a segment; durable before the segment has its name.
+    """The first sector of a segment. It is durable before the file gets its final name.
 
-    The segment supersedes every record of earlier segments from ``first_index`` on. ``base``: the log
-    begins here, whatever earlier segments hold. ``filled_bytes``: durable before the name was.
+    The segment supersedes all records of earlier segments from ``first_index`` on. With ``base``,
+    the log starts here and earlier segments are obsolete. ``filled_bytes`` is the length that was
+    durable before the rename.
     """
 
     segment_id: int
@@ -56,7 +58,7 @@ class SegmentHeader:
 
 
 class RecordHead(NamedTuple):
-    """What stands in front of a payload; a tuple, for a scan makes one per entry."""
+    """The header of a record. It is a tuple because a scan creates one per entry."""
 
     payload_bytes: int
     durable_offset: int
@@ -66,7 +68,7 @@ class RecordHead(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Vote:
-    """The highest term this node has seen and whom it voted for in it."""
+    """The highest term that this node has seen, and its vote in that term."""
 
     term: int
     voted_for: str | None
@@ -74,7 +76,7 @@ class Vote:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """A hint that is written now and then, after what it tells of was durable."""
+    """A periodic hint of how much of the log was already durable and committed."""
 
     commit_index: int
     segment_id: int
@@ -82,7 +84,7 @@ class Progress:
 
 
 def segment_seed(incarnation: str, segment_id: int) -> int:
-    """Where the CRCs of this segment's records start; differs between any two of 2^32 segments."""
+    """Return the CRC seed of a segment's records, which is unique among 2^32 segments."""
     return crc32(incarnation.encode()) ^ (segment_id & 0xFFFFFFFF)
 
 
@@ -101,7 +103,7 @@ def encode_header(header: SegmentHeader) -> bytes:
 
 
 def parse_header(data: bytes) -> SegmentHeader | None:
-    """The header in the first sector, or None if its checks fail. Raises: MadeByNewer."""
+    """Parse a segment header, or return None if it is invalid. Raises: MadeByNewer."""
     head = _checked_sector(data, _SEGMENT_MAGIC)
     if head is None:
         return None
@@ -117,7 +119,7 @@ def parse_header(data: bytes) -> SegmentHeader | None:
 
 
 def encode_records(entries: Iterable[Entry], *, seed: int, durable_offset: int) -> bytes:
-    """The records of ``entries``, to be written one behind the other."""
+    """Encode ``entries`` as consecutive records."""
     parts: list[bytes] = []
     for command, index, term in entries:
         tail = _RECORD_TAIL.pack(len(command), durable_offset, index, term)
@@ -128,7 +130,7 @@ def encode_records(entries: Iterable[Entry], *, seed: int, durable_offset: int) 
 
 
 def parse_record(data: memoryview, offset: int, seed: int) -> RecordHead | None:
-    """The record at ``offset``, or None if its checks fail or ``data`` ends within it."""
+    """Parse the record at ``offset``, or return None if it is invalid or incomplete."""
     start = offset + RECORD_BYTES
     if start > len(data):
         return None
@@ -141,7 +143,7 @@ def parse_record(data: memoryview, offset: int, seed: int) -> RecordHead | None:
 
 
 def claimed_record_bytes(data: memoryview, offset: int) -> int:
-    """How long the record at ``offset`` says it is, unchecked; 0 if it cannot be one."""
+    """Return the unverified length of the record at ``offset``, or 0 if there is no record."""
     if offset + RECORD_BYTES > len(data):
         return 0
     magic, _, payload_bytes, _, _, _ = _RECORD.unpack_from(data, offset)
@@ -151,7 +153,7 @@ def claimed_record_bytes(data: memoryview, offset: int) -> int:
 
 
 def find_records(data: bytes, seed: int) -> Iterator[RecordHead]:
-    """Every record that parses anywhere in ``data``: what lies behind a gap."""
+    """Yield every valid record at any offset of ``data``. Used to search past a gap."""
     view = memoryview(data)
     at = data.find(RECORD_MAGIC)
     while at >= 0:
@@ -171,7 +173,10 @@ def encode_vote(vote: Vote, incarnation: str) -> bytes:
 
 
 def parse_vote(data: bytes, incarnation: str) -> Vote | None:
-    """The vote, or None if the bytes fail their checks or are of another incarnation. Raises: MadeByNewer."""
+    """Parse a vote, or return None if it is invalid or of another incarnation.
+
+    Raises: MadeByNewer.
+    """
     if len(data) < _VOTE.size + _CRC.size:
         return None
     body = data[: -_CRC.size]
@@ -190,7 +195,7 @@ def parse_vote(data: bytes, incarnation: str) -> Vote | None:
 
 
 def encode_progress(progress: Progress, incarnation: str) -> bytes:
-    """One sector, written in place: it is whole, old, or does not count."""
+    """Encode the hint as one sector. After a crash it is new, old, or invalid and ignored."""
     body = _PROGRESS.pack(
         _PROGRESS_MAGIC,
         FORMAT_VERSION,
@@ -203,7 +208,7 @@ def encode_progress(progress: Progress, incarnation: str) -> bytes:
 
 
 def parse_progress(data: bytes, incarnation: str) -> Progress | None:
-    """The hint, or None if there is none to trust. Raises: MadeByNewer."""
+    """Parse the hint, or return None if it is invalid. Raises: MadeByNewer."""
     body = _checked_sector(data, _PROGRESS_MAGIC)
     if body is None:
         return None
@@ -214,7 +219,7 @@ def parse_progress(data: bytes, incarnation: str) -> Progress | None:
 
 
 def _padded(body: bytes) -> bytes:
-    """``body`` and zeros, with a CRC over both at the end of the sector."""
+    """Pad ``body`` with zeros to a sector that ends in a CRC."""
     filled = body.ljust(SECTOR_BYTES - _CRC.size, b"\x00")
     return filled + _CRC.pack(crc32(filled))
 

@@ -1,8 +1,8 @@
-"""The Raft log on disk, in PySyncObj's own journal interface.
+"""The Raft log on disk, behind PySyncObj's journal interface.
 
-Segments are written once and never changed: what truncates the log is a new segment that says from which
-index on it supersedes the ones before, so no crash can bring an overwritten entry back. ``add`` only buffers;
-``sync`` writes everything buffered with one ``pwrite`` and one ``fdatasync``. All calls belong to one thread.
+Records are never overwritten. Truncation writes a new segment that supersedes the earlier ones from
+some index on, so a crash cannot bring a replaced entry back. ``add`` only buffers, and ``sync``
+writes the buffer with one ``pwrite`` and one ``fdatasync``. One thread makes all calls.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ from sos.raft.log.segments import SegmentStore
 from sos.raft.log.vote import VoteFile
 
 PROGRESS_NAME: Final = "progress"
-CACHE_BYTES: Final = 8 * MIB  # two Raft batches: what a peer that keeps up asks for
-BUFFERED_BYTES_MAX: Final = 16 * MIB  # a caller that never syncs must not fill the memory
-_CACHED_OVERHEAD_BYTES: Final = 200  # of the objects around a small command
+CACHE_BYTES: Final = 8 * MIB  # Two Raft batches, which is enough for a peer that keeps up.
+BUFFERED_BYTES_MAX: Final = 16 * MIB  # Bounds the memory used if the caller never syncs.
+_CACHED_OVERHEAD_BYTES: Final = 200  # The size of the Python objects around a cached command.
 
 
 class FileJournal:
-    """Log, term and vote of one member; made by ``open_journal``."""
+    """The log, term and vote of one node. Create it with ``open_journal``."""
 
     def __init__(
         self,
@@ -69,10 +69,10 @@ class FileJournal:
         self._hold_from: int | None = None
         self.recovered: Final = recovered
 
-        self._stop = store.stop  # index after the last entry, durable or not
-        self._pending: list[Entry] = []  # the entries [store.stop, _stop)
+        self._stop = store.stop  # The index after the last entry, durable or not.
+        self._pending: list[Entry] = []  # The unsynced entries, [store.stop, _stop).
         self._pending_bytes = 0
-        # The entries [_recent_from, _stop), all pending ones too.
+        # A cache of the entries [_recent_from, _stop), which includes all unsynced entries.
         self._recent: dict[int, Entry] = {}
         self._recent_from = self._stop
         self._recent_bytes = 0
@@ -81,9 +81,9 @@ class FileJournal:
         if store.stop > store.first:
             self._last_entry = store.read(store.stop - 1, store.stop)[0]
 
-    # --- what the library calls ---------------------------------------------------------------
+    # --- PySyncObj's journal interface ------------------------------------------------------------
     def add(self, command: bytes, idx: int, term: int) -> None:
-        """Append an entry; durable after the next ``sync``."""
+        """Append an entry. It is durable after the next ``sync``."""
         last = self._last_entry
         if last is None:
             self._store.restart(idx)
@@ -104,7 +104,7 @@ class FileJournal:
             self.sync()
 
     def clear(self) -> None:
-        """Forget every entry. On disk the old log stays until the first entry of the new one is written."""
+        """Drop every entry. The old log stays on disk until the first new entry is written."""
         self._store.restart(self._store.first)
         self._stop = self._recent_from = self._store.first
         self._pending.clear()
@@ -114,7 +114,7 @@ class FileJournal:
         self._first_entry = self._last_entry = None
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        """Drop the entries from position ``entryFrom`` on. They never come back once ``sync`` returned."""
+        """Drop the entries from position ``entryFrom`` on. This is durable after ``sync``."""
         assert entryFrom >= 0
         store = self._store
         stop = store.first + entryFrom
@@ -134,10 +134,10 @@ class FileJournal:
         self._last_entry = self[entryFrom - 1]
 
     def deleteEntriesTo(self, entryTo: int) -> None:
-        """Allow the entries before position ``entryTo`` to go. Only whole segments go, oldest first.
+        """Drop a few of the oldest whole segments that end before position ``entryTo``.
 
-        A call drops few; the next one goes on. At least ``kept_bytes_min`` stays, and what ``hold_from`` asks for while all is within
-        ``kept_bytes_max``.
+        The next call continues. At least ``kept_bytes_min`` remains. The entries that ``hold_from``
+        protects also remain while the log is within ``kept_bytes_max``.
         """
         store = self._store
         first = store.first
@@ -162,7 +162,7 @@ class FileJournal:
     def __getitem__(self, item: slice) -> list[Entry]: ...
 
     def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
-        """As of a list of ``(command, index, term)``. Raises: FatalStop if the disk gives other bytes back."""
+        """Index the log like a list of (command, index, term). Raises: FatalStop on corruption."""
         if isinstance(item, slice):
             start, stop, step = item.indices(len(self))
             assert step == 1
@@ -179,7 +179,7 @@ class FileJournal:
             raise IndexError("no such entry in the journal")
         if index != first:
             return self._store.read(index, index + 1)[0]
-        if self._first_entry is None:  # asked for all the time
+        if self._first_entry is None:  # PySyncObj reads the first entry constantly.
             self._first_entry = self._store.read(index, index + 1)[0]
         return self._first_entry
 
@@ -190,7 +190,10 @@ class FileJournal:
         self.close()
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Called between "quorum reached" and "apply": the own copy is durable when this returns."""
+        """Record the commit index, first syncing the local log up to it.
+
+        PySyncObj calls this after an entry reaches a quorum and before it is applied.
+        """
         if raftCommitIndex >= self._store.stop:
             self.sync()
         self._commit_index = raftCommitIndex
@@ -199,14 +202,14 @@ class FileJournal:
         return self._commit_index
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Term and vote survive power loss when this returns. Raises: FatalStop."""
+        """Save the term and vote durably. Raises: FatalStop."""
         vote = Vote(term=term, voted_for=votedForNodeId)
         if vote == self._vote.vote:
             return
         assert term >= self._vote.vote.term, "the term never goes back"
         assert self._last_entry is not None, "the library adds its first entry before it votes"
         if self._store.last_segment is None:
-            self.sync()  # a vote without a log is what a lost log looks like
+            self.sync()  # At the next start, a vote without a log would look like a lost log.
         self._vote.save(vote)
 
     def getCurrentTerm(self) -> int:
@@ -216,9 +219,10 @@ class FileJournal:
         return self._vote.vote.voted_for
 
     def onOneSecondTimer(self) -> None:
-        """Note how far the log is durable, so that the next start notices if that is gone: not synced, a hint.
+        """Record how far the log is durable, so that the next start can detect lost entries.
 
-        Also where a disk was too full for the next vote's spare it is tried again here. Raises: FatalStop.
+        The record is only a hint and is not synced. This call also recreates spare vote files that
+        a full disk prevented earlier. Raises: FatalStop.
         """
         self._vote.keep_spares()
         store = self._store
@@ -233,16 +237,16 @@ class FileJournal:
         if progress == self._progress:
             return
         try:
-            with suppress(DiskFull):  # it is only a hint
+            with suppress(DiskFull):  # The hint is optional.
                 self._progress_file.pwrite(encode_progress(progress, self._incarnation), 0)
         except OSError as error:
             raise stopped(self._directory, "write", error) from error
         self._progress = progress
 
-    # --- what the engine calls ----------------------------------------------------------------
+    # --- additions for SOS ------------------------------------------------------------------------
     @property
     def first_index(self) -> int:
-        """Index of the first entry; one more than ``last_index`` if there is none."""
+        """The index of the first entry, or ``last_index`` + 1 if the log is empty."""
         return self._store.first
 
     @property
@@ -251,19 +255,19 @@ class FileJournal:
 
     @property
     def synced_index(self) -> int:
-        """Up to here this node's copy is durable. An acknowledgement tells no more than this."""
+        """The last durable index. An acknowledgement never goes beyond it."""
         return self._store.stop - 1
 
     def term_at(self, index: int) -> int:
-        """Term of the entry at ``index``, which exists; never reads the disk."""
+        """Return the term of the existing entry at ``index``, without reading the disk."""
         if index >= self._recent_from:
             return self._recent[index][2]
         return self._store.term_at(index)
 
     def sync(self) -> None:
-        """Make every entry added, and every truncation, durable.
+        """Make all appends and truncations durable.
 
-        Raises: DiskFull (nothing is lost, call again when there is space), FatalStop.
+        Raises: DiskFull (nothing is lost; call again when there is space), FatalStop.
         """
         if not self._pending and not self._store.must_cut:
             return
@@ -276,37 +280,42 @@ class FileJournal:
             self._recent_from += 1
 
     def has_blocks_for(self, commands: Iterable[bytes]) -> bool:
-        """Whether entries of ``commands`` can be added and synced without a new segment."""
+        """Whether ``commands`` can be appended and synced without a new segment."""
         return self._store.fits([*(entry[0] for entry in self._pending), *commands])
 
     def hold_from(self, index: int | None) -> None:
-        """Keep the entries from ``index`` on while a snapshot of that index is being served."""
+        """Keep the entries from ``index`` on while a snapshot at that index is being served."""
         self._hold_from = index
 
     def forget_cached(self, index: int) -> None:
-        """Nobody here needs entries before ``index`` soon: their pages are free for others."""
+        """Release the page cache of the entries before ``index``."""
         self._store.forget_cached(index)
 
     def reset_to(self, entries: list[Entry]) -> None:
-        """Replace the whole log by ``entries`` in one step: after a crash it is the old log or the new one."""
+        """Replace the whole log with ``entries``. A crash leaves either the old log or the new
+        one.
+        """
         self.clear()
         for command, index, term in entries:
             self.add(command, index, term)
         self.sync()
 
     def read_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
-        """Entries from index ``first`` on: one at least if there is one, then up to either limit."""
+        """Read entries from index ``first`` up to either limit, but at least one if it exists."""
         if not self._store.first <= first < self._stop:
             return []
         stop = min(first + count_max, self._stop)
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
     def removed_path(self) -> str | None:
-        """Of a segment that is in use and has lost its name, if there is one: it ends with this process. Raises: OSError, of a shortage."""
+        """Return the path of a live segment that was unlinked, if any.
+
+        Its data is lost when this process exits. Raises: OSError on a resource shortage.
+        """
         return self._store.removed_path()
 
     def close(self) -> None:
-        """Give the files back. What was not synced is lost."""
+        """Close the files. Unsynced entries are lost."""
         self.onOneSecondTimer()
         self._progress_file.close()
         self._store.close()
@@ -322,7 +331,9 @@ class FileJournal:
         return entries
 
     def _stop_within(self, first: int, stop: int, bytes_max: int) -> int:
-        """Where to stop so that the payloads stay within ``bytes_max``; the first is always in."""
+        """Return the end index that keeps the payloads within ``bytes_max``, with at least one
+        entry.
+        """
         store, recent, recent_from = self._store, self._recent, self._recent_from
         for index in range(first, stop):
             if index < recent_from:
@@ -348,11 +359,13 @@ def open_journal(
     cache_bytes: int = CACHE_BYTES,
     may_lack_vote: bool = False,
 ) -> FileJournal:
-    """The journal in ``directory``, which exists; made if there is none, repaired after a crash.
+    """Open or create the journal in the existing ``directory``, and repair it after a crash.
 
-    ``may_lack_vote``: for `sos recover`; without a sound vote it is in the term of its last entry, in memory alone.
-    When this returns, everything else in it is durable. Raises: JournalDamaged (this node must not vote),
-    StartRefused (no space), FatalStop (I/O error).
+    `sos recover` passes ``may_lack_vote``. A missing or corrupt vote file is then replaced, in
+    memory only, by the term of the last entry. Everything else is durable on return.
+
+    Raises: JournalDamaged (this node must not vote), StartRefused (no space), FatalStop (I/O
+    error).
     """
     with ExitStack() as on_failure:
         try:
@@ -369,7 +382,8 @@ def open_journal(
                 vote = VoteFile(disk, directory, incarnation=incarnation, vote=last)
             if vote is None and not log.chain.segments:
                 vote = VoteFile.create(disk, directory, incarnation=incarnation)
-            disk.fsync_directory(directory)  # a name that a crash left unsynced counts from now on
+            # A crash may have left a rename unsynced, and this node now relies on it.
+            disk.fsync_directory(directory)
         except DiskFull as error:
             raise StartRefused(
                 f"no space for the journal in {directory}", exit_code=EXIT_DISK
@@ -406,7 +420,7 @@ def _open_progress(disk: Disk, directory: str, incarnation: str) -> tuple[Progre
 def _checked(
     directory: str, vote: VoteFile | None, log: LoadedLog, progress: Progress | None
 ) -> VoteFile:
-    """Vote, log and progress fit together; where they do not, one of them lost something."""
+    """Check that the vote, log and progress hint agree. A mismatch means that data was lost."""
     segments, terms = log.chain.segments, log.positions.terms
     if vote is None:
         raise damaged(directory, "vote file is missing")

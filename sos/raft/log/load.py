@@ -1,8 +1,8 @@
-"""Reads a journal directory at start: what survived, what was torn off, and whether anything is damaged.
+"""Reads a journal directory at start-up, repairs it after a crash, and detects corruption.
 
-A crash may leave: temporary files, a tail of the last segment that was never synced, and segments that
-were already superseded. All of that is put right here. Anything else that does not parse is damage, and a
-node with a damaged journal may have forgotten what it acknowledged: it must not vote.
+A crash may leave temporary files, an unsynced tail in the last segment, and superseded segments.
+This module cleans those up. Anything else that does not parse is corruption. A node with a corrupt
+journal may have lost entries that it acknowledged, so it must not vote.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from sos.raft.log.format import (
 
 SEGMENT_SUFFIX: Final = ".seg"
 TEMPORARY_SUFFIX: Final = ".tmp"
-NO_INDEX: Final = 1 << 63  # above every index
+NO_INDEX: Final = 1 << 63  # Greater than every index.
 _SCAN_BYTES: Final = 4 * 1024 * 1024
 _ZEROS: Final = bytes(256 * 1024)
 
 
 @dataclass(slots=True, kw_only=True)
 class Segment:
-    """A segment file. ``used_bytes``: header and records, without space that is only reserved."""
+    """A segment file. ``used_bytes`` counts the header and records, but not preallocated space."""
 
     segment_id: int
     first_index: int
@@ -53,7 +53,7 @@ class Segment:
 
 @dataclass(slots=True, kw_only=True)
 class Positions:
-    """Where each entry on disk lies: arrays of machine words, for the log may hold millions."""
+    """The location of each entry on disk, in compact arrays because there may be millions."""
 
     first_index: int = 1
     offsets: array[int] = field(default_factory=lambda: array("I"))
@@ -75,14 +75,15 @@ class Positions:
 
 @dataclass(slots=True, kw_only=True)
 class Chain:
-    """The segments in order. ``live`` are those that hold entries in force, or may yet."""
+    """The segments in order. ``live`` lists those that are not completely superseded."""
 
     segments: list[Segment] = field(default_factory=list)
     live: list[Segment] = field(default_factory=list)
-    starts: list[int] = field(default_factory=list)  # first index of each live segment, ascending
+    # The first index of each live segment, in ascending order.
+    starts: list[int] = field(default_factory=list)
 
     def append(self, segment: Segment) -> list[Segment]:
-        """Add ``segment``, which supersedes from its first index on; gives the ones now without use."""
+        """Add ``segment`` and return the segments that it completely supersedes."""
         keep = bisect.bisect_left(self.starts, segment.first_index)
         dead = self.live[keep:]
         del self.live[keep:], self.starts[keep:]
@@ -95,7 +96,7 @@ class Chain:
         return self.live[bisect.bisect_right(self.starts, index) - 1]
 
     def start_after(self, segment: Segment) -> int:
-        """The first index in force behind ``segment``: of the next live one, ``NO_INDEX`` if none is."""
+        """Return the first index of the next live segment after ``segment``, or ``NO_INDEX``."""
         if self.live[0].segment_id > segment.segment_id:
             return self.starts[0]
         after = bisect.bisect_right(self.starts, segment.first_index)
@@ -114,7 +115,7 @@ class Chain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recovered:
-    """What a start found; for the log line and for counters of tests."""
+    """What start-up found in the journal, for the log and for tests."""
 
     entries: int
     torn_tail: bool
@@ -139,14 +140,14 @@ def damaged(directory: str, what: str) -> JournalDamaged:
 
 
 def stopped(directory: str, what: str, error: OSError) -> FatalStop:
-    """The stop that follows an I/O error of the journal."""
+    """Return the FatalStop for an I/O error in the journal."""
     return FatalStop(f"journal {directory}: {what} failed: {error}", exit_code=EXIT_DISK)
 
 
 def load_log(
     disk: Disk, directory: str, *, incarnation: str, progress: Progress | None
 ) -> LoadedLog:
-    """The log as it must be after a crash; everything in it is durable when this returns.
+    """Load the log and repair it after a crash. Every entry is durable on return.
 
     Raises: JournalDamaged, OSError, FatalStop.
     """
@@ -172,7 +173,7 @@ def load_log(
 
 
 def _read_headers(disk: Disk, directory: str, incarnation: str) -> list[SegmentHeader]:
-    """The headers in order of id. Leftovers of an unfinished segment are removed."""
+    """Return the segment headers in order of id, and remove temporary files."""
     headers: list[SegmentHeader] = []
     for name in disk.listing(directory):
         path = os.path.join(directory, name)
@@ -216,7 +217,7 @@ def _load_segments(
         )
         log.chain.segments.append(segment)
         if header.first_index >= stop:
-            continue  # wholly superseded
+            continue  # The segment is completely superseded.
         if not log.chain.live:
             positions.first_index = header.first_index
         expected = positions.first_index + len(positions.offsets)
@@ -230,7 +231,7 @@ def _load_segments(
 
 
 def _stops(headers: list[SegmentHeader]) -> list[int]:
-    """For each segment the first index that a later one supersedes."""
+    """Return, for each segment, the first index that a later segment supersedes."""
     stops: list[int] = []
     stop = NO_INDEX
     for header in reversed(headers):
@@ -241,7 +242,7 @@ def _stops(headers: list[SegmentHeader]) -> list[int]:
 
 
 def _scan(segment: Segment, stop: int, positions: Positions) -> int:
-    """Append the records before index ``stop``; gives the durable offset that the last one tells."""
+    """Add the records before index ``stop``, and return the last record's durable offset."""
     file, seed = segment.file, segment.seed
     offset = base = HEADER_BYTES
     view = memoryview(file.pread(_SCAN_BYTES, base))
@@ -252,7 +253,7 @@ def _scan(segment: Segment, stop: int, positions: Positions) -> int:
         if head is None:
             wanted = claimed_record_bytes(view, offset - base) or RECORD_BYTES
             if offset - base + wanted <= len(view):
-                break  # all of it is here, and it is none
+                break  # The buffer covers the whole record, so the record is invalid.
             base = offset
             view = memoryview(file.pread(max(_SCAN_BYTES, wanted), base))
             if len(view) < wanted:
@@ -276,7 +277,7 @@ def _finish_tail(
     log: LoadedLog,
     progress: Progress | None,
 ) -> Recovered:
-    """Judge what lies behind the last record, and make sure that the records before it are durable."""
+    """Classify the bytes after the last record, and make the records before them durable."""
     end = segment.used_bytes
     name = os.path.basename(segment.path)
     size = segment.file.size()
@@ -290,8 +291,8 @@ def _finish_tail(
         known = max([known, *(head.durable_offset for head in find_records(tail, segment.seed))])
     if end < known:
         raise damaged(directory, f"{name} at offset {end}")
-    # Records behind the last sync may stand in the page cache only, and after a failed sync Linux calls
-    # such pages clean: written again, they are dirty again, and the sync below covers them.
+    # Records after the last sync may exist only in the page cache, and Linux marks such pages clean
+    # after a failed sync. Rewriting them makes them dirty, so that the sync below covers them.
     start = max(durable, header.filled_bytes)
     if start < end:
         segment.file.pwrite(segment.file.pread(end - start, start), start)
@@ -304,7 +305,7 @@ def _finish_tail(
 
 
 def _tail(file: File, start: int, size: int) -> bytes:
-    """What lies from ``start`` to ``size``, empty if all of it is zeros."""
+    """Return the bytes from the first nonzero block in [start, size), or none if all are zero."""
     for at in range(start, size, len(_ZEROS)):
         block = file.pread(min(len(_ZEROS), size - at), at)
         if block != (_ZEROS if len(block) == len(_ZEROS) else bytes(len(block))):

@@ -1,6 +1,7 @@
-"""The segments of a journal: appending, superseding, reading back and dropping them.
+"""Appends to, supersedes, reads and drops the segment files of a journal.
 
-Everything here is on disk; what is only buffered, and the interface of the library, is in ``journal``.
+This module handles only entries that are on disk. ``journal`` has the write buffer and PySyncObj's
+interface.
 """
 
 from __future__ import annotations
@@ -24,17 +25,20 @@ from sos.raft.log.format import (
 )
 from sos.raft.log.load import TEMPORARY_SUFFIX, LoadedLog, Segment, segment_path, stopped
 
-# Segments a call: unlinking 64 MiB takes about 10 ms, and this is asked often.
+# The most segments dropped per call. Unlinking 64 MiB takes about 10 ms, and calls are frequent.
 _DROPPED_MAX: Final = 2
-_READ_BYTES: Final = 1024 * 1024  # of one read of old entries
-# Overwriting zeros that are written takes 0.2 ms a sync here, first writes into reserved space 0.33 ms:
-# those change the file's extents, and that goes through the file system's own journal.
+_READ_BYTES: Final = 1024 * 1024  # The size of one read of old entries.
+# Zeros are written ahead of the records. The first write to preallocated space changes the file's
+# extents, which goes through the file system's journal. A sync then takes about 0.33 ms instead of
+# 0.2 ms.
 _ZERO_AHEAD_BYTES: Final = 256 * 1024
 _ZEROS: Final = bytes(_ZERO_AHEAD_BYTES)
 
 
 class SegmentStore:
-    """The durable entries ``[first, stop)``. A failure other than ``DiskFull`` ends its use."""
+    """The durable entries ``[first, stop)``. It is unusable after any failure except
+    ``DiskFull``.
+    """
 
     def __init__(
         self, disk: Disk, directory: str, *, incarnation: str, log: LoadedLog, segment_bytes: int
@@ -47,11 +51,11 @@ class SegmentStore:
         self._positions = log.positions
         self._tail = None if log.recovered.torn_tail else self.last_segment
         self._zeroed_to = 0
-        self._uncached_to = 0  # id of the last segment that was taken out of the page cache
+        self._uncached_to = 0  # The id of the last segment that was dropped from the page cache.
         self._failed = False
         self.first = log.positions.first_index
         self.stop = self.first + len(log.positions.offsets)
-        self.must_cut = False  # the disk still holds entries from ``stop`` on
+        self.must_cut = False  # Whether the disk still holds truncated entries from ``stop`` on.
 
     @property
     def last_segment(self) -> Segment | None:
@@ -66,9 +70,10 @@ class SegmentStore:
 
     # --- writing ------------------------------------------------------------------------------
     def write(self, pending: list[Entry]) -> None:
-        """Make ``pending``, and a cut, durable; what is durable is taken out of the list.
+        """Make ``pending`` and any truncation durable, and remove the written entries from the
+        list.
 
-        Raises: DiskFull (the rest stays in the list, call again), FatalStop.
+        Raises: DiskFull (the rest stays in the list; call again), FatalStop.
         """
         if self._failed:
             raise FatalStop(f"journal {self._directory} failed before", exit_code=EXIT_DISK)
@@ -86,7 +91,8 @@ class SegmentStore:
                 done += count
             failpoints.hit("journal.append.after_sync")
         except DiskFull:
-            self._tail = None  # a part may be written, and nothing is ever written over it
+            # The write may be partial, and records are never overwritten, so start a new segment.
+            self._tail = None
             self._failed = False
             raise
         except OSError as error:
@@ -96,11 +102,11 @@ class SegmentStore:
         self._failed = False
 
     def fits(self, commands: Iterable[bytes]) -> bool:
-        """Whether ``write`` would put them all into the segment that is there."""
+        """Whether all ``commands`` fit into the current segment."""
         return self._tail is not None and _records_bytes(commands) <= self._tail.free_bytes
 
     def cut(self, stop: int) -> None:
-        """Entries from ``stop`` on are gone; on disk with the next ``write``."""
+        """Truncate the entries from ``stop`` on. The next ``write`` makes that durable."""
         assert self.first < stop < self.stop
         self._positions.drop_from(stop - self.first)
         self.stop = stop
@@ -108,7 +114,7 @@ class SegmentStore:
         self._tail = None
 
     def restart(self, first: int) -> None:
-        """Forget every entry; the log begins with ``first``. The old one is on disk until ``write``."""
+        """Start an empty log at ``first``. The old log stays on disk until the next ``write``."""
         self._positions.drop_from(0)
         self._positions.first_index = self.first = self.stop = first
         self.must_cut = False
@@ -129,12 +135,12 @@ class SegmentStore:
         self._count_written(segment, entries)
 
     def _start_segment(self, pending: list[Entry], done: int) -> int:
-        """Start a segment with the next entries in it, all durable; gives how many those are."""
+        """Durably create a segment with the next entries, and return how many it holds."""
         last = self.last_segment
         if last is not None:
             failpoints.hit("journal.segment.switch")
         is_base = self.first == self.stop
-        # A new log comes as one piece.
+        # A replacement log must be written atomically, so all of it goes into one segment.
         whole = pending[done:] if is_base else pending[done : done + 1]
         needed = _records_bytes(command for command, _, _ in whole)
         allocated = max(self._segment_bytes, HEADER_BYTES + needed)
@@ -170,7 +176,7 @@ class SegmentStore:
         return count
 
     def _create_durable(self, path: str, data: bytes, allocated: int) -> File:
-        """A file that has its name only after content and reserved space are durable."""
+        """Create a file that gets its final name only after its content and space are durable."""
         temporary = path + TEMPORARY_SUFFIX
         file = self._disk.create(temporary)
         try:
@@ -186,7 +192,7 @@ class SegmentStore:
         return file
 
     def _supersede(self, segment: Segment, *, is_base: bool) -> None:
-        """Put ``segment`` at the end of the chain and give back the space of what it supersedes."""
+        """Add ``segment`` to the chain and free the space of the records that it supersedes."""
         chain = self._chain
         if is_base:
             for old in chain.segments:
@@ -200,7 +206,7 @@ class SegmentStore:
             self._shrink(chain.live[-2], self._end_of(segment.first_index - 1))
 
     def _shrink(self, segment: Segment, used_bytes: int) -> None:
-        """Cut off what the chain makes unreachable. Lost in a crash, it is only space."""
+        """Truncate superseded records. If a crash undoes this, only space is wasted."""
         segment.used_bytes = used_bytes
         writable = self._disk.open(segment.path, writable=True)
         try:
@@ -209,7 +215,7 @@ class SegmentStore:
             writable.close()
 
     def _end_of(self, index: int) -> int:
-        """Offset behind the record of ``index``."""
+        """Return the offset after the record of ``index``."""
         position = index - self.first
         return self._positions.offsets[position] + RECORD_BYTES + self._positions.lengths[position]
 
@@ -226,10 +232,10 @@ class SegmentStore:
     def drop_before(
         self, index: int, *, hold_from: int | None, kept_bytes_min: int, kept_bytes_max: int
     ) -> None:
-        """Drop whole segments that end before ``index``, while enough stays.
+        """Drop whole segments that end before ``index``, within the retention limits.
 
-        Oldest first: a file system loses unlinks only from some point on, so a crash leaves no gap.
-        Raises: FatalStop, with ``first`` and the segments in step.
+        The oldest goes first. A crash undoes only the most recent unlinks, so it leaves no gap.
+        Raises: FatalStop, leaving ``first`` consistent with the segments.
         """
         chain = self._chain
         target = min(index, self.stop - 1)
@@ -261,7 +267,7 @@ class SegmentStore:
             segment.file.close()
 
     def forget_cached(self, index: int) -> None:
-        """Take segments that end before ``index`` out of the page cache."""
+        """Drop the segments that end before ``index`` from the page cache."""
         chain = self._chain
         for segment in chain.live:
             if segment.segment_id > self._uncached_to and chain.start_after(segment) <= index:
@@ -276,7 +282,7 @@ class SegmentStore:
         return self._positions.lengths[index - self.first]
 
     def read(self, first: int, stop: int) -> list[Entry]:
-        """The entries ``[first, stop)``. Raises: FatalStop if the disk gives other bytes back."""
+        """Read the entries ``[first, stop)``. Raises: FatalStop on corruption."""
         entries: list[Entry] = []
         while first < stop:
             run = self._read_run(first, stop)
@@ -285,7 +291,7 @@ class SegmentStore:
         return entries
 
     def _read_run(self, first: int, stop: int) -> list[Entry]:
-        """Entries of one segment, with one read."""
+        """Read entries from a single segment with one system call."""
         segment = self._chain.holding(first)
         stop = min(stop, self._chain.start_after(segment))
         low, high = first - self.first, stop - self.first
@@ -321,7 +327,7 @@ def _records_bytes(commands: Iterable[bytes]) -> int:
 
 
 def _fitting(entries: list[Entry], start: int, space_bytes: int) -> int:
-    """How many entries from ``start`` on fit into ``space_bytes``."""
+    """Return how many entries from ``start`` on fit into ``space_bytes``."""
     for at in range(start, len(entries)):
         space_bytes -= RECORD_BYTES + len(entries[at][0])
         if space_bytes < 0:

@@ -1,9 +1,10 @@
-"""Term and vote on disk: durable before any message that tells of them leaves (Raft, figure 2).
+"""The term and vote on disk, durable before any message reports them (Raft paper, figure 2).
 
-A vote must not need free space: whether there is some can only be asked before, and a foreign process takes it
-meanwhile. So the next vote's block is there already, in a spare file that is written in place and renamed; the block
-that the old vote gives back becomes the next spare, unless that process takes it, too. There are two spares, for room is
-asked for before a message or a turn, and a term may be followed at once by a vote in it.
+Saving a vote must not need free space, because another process can fill the disk right after a
+check. A vote is therefore written into a preallocated spare file, which is then renamed. The block
+that the old vote frees becomes the next spare, unless another process takes it first. There are two
+spares, because free space is checked once per message or tick, and a new term can be followed at
+once by a vote.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from sos.raft.log.load import TEMPORARY_SUFFIX, damaged, stopped
 
 VOTE_NAME: Final = "vote"
 SPARE_NAMES: Final = ("vote.spare", "vote.spare2")
-_SPARE_BYTES: Final = 4096  # a block of every common file system; a vote is far shorter
+_SPARE_BYTES: Final = 4096  # One block on every common file system. A vote is much shorter.
 
 
 class VoteFile:
-    """The vote of one incarnation. There is always one: a missing file is damage, not "no vote yet"."""
+    """The vote file of one incarnation. It always exists, so a missing file means corruption."""
 
     def __init__(self, disk: Disk, directory: str, *, incarnation: str, vote: Vote) -> None:
         self._disk = disk
@@ -35,7 +36,7 @@ class VoteFile:
 
     @classmethod
     def load(cls, disk: Disk, directory: str, *, incarnation: str) -> VoteFile | None:
-        """The stored vote, None if there is no file. Raises: JournalDamaged, OSError."""
+        """Load the vote, or return None if there is no file. Raises: JournalDamaged, OSError."""
         path = os.path.join(directory, VOTE_NAME)
         if not disk.exists(path):
             return None
@@ -50,13 +51,13 @@ class VoteFile:
 
     @classmethod
     def create(cls, disk: Disk, directory: str, *, incarnation: str) -> VoteFile:
-        """A durable "term 0, nobody". Raises: FatalStop."""
+        """Durably create the file with term 0 and no vote. Raises: FatalStop."""
         made = cls(disk, directory, incarnation=incarnation, vote=Vote(term=0, voted_for=None))
         made.save(made.vote)
         return made
 
     def save(self, vote: Vote) -> None:
-        """Replace the vote; it survives power loss when this returns. Raises: FatalStop."""
+        """Replace the vote durably. Raises: FatalStop."""
         if self._failed:
             raise FatalStop(f"vote in {self._directory} failed before", exit_code=EXIT_DISK)
         self._failed = True
@@ -87,7 +88,7 @@ class VoteFile:
         failpoints.hit("vote.after_save")
 
     def keep_spares(self) -> None:
-        """Have blocks for the next votes, as soon as there is space for them. Raises: FatalStop."""
+        """Create the missing spare files if there is space. Raises: FatalStop."""
         for path in self._spares:
             try:
                 if self._needs_block(path):
@@ -100,7 +101,9 @@ class VoteFile:
                 raise stopped(self._directory, "vote", error) from error
 
     def _needs_block(self, spare: str) -> bool:
-        """Without memory to look, the next look tells: a vote that finds no spare makes one."""
+        """Whether to create ``spare``. A resource shortage defers that to the next check or
+        vote.
+        """
         try:
             return not self._has_block(spare)
         except OSError as error:
@@ -109,11 +112,13 @@ class VoteFile:
             raise
 
     def _has_block(self, spare: str) -> bool:
-        """An empty file has none: a vote that found no space left one before a spare was named last."""
+        """Whether ``spare`` exists and is not empty. An older release could leave an empty
+        spare.
+        """
         return self._disk.exists(spare) and self._disk.size(spare) > 0
 
     def _make_spare(self, path: str) -> None:
-        """A spare has its name only once it has its block. Raises: DiskFull, OSError, FatalStop."""
+        """Allocate a spare file and then give it its name. Raises: DiskFull, OSError, FatalStop."""
         temporary = path + TEMPORARY_SUFFIX
         file = self._disk.create(temporary)
         try:
@@ -121,4 +126,5 @@ class VoteFile:
             file.fsync()
         finally:
             file.close()
-        self._disk.rename(temporary, path)  # lost in a crash, it is made again
+        # The rename is not synced, because a lost spare is recreated.
+        self._disk.rename(temporary, path)

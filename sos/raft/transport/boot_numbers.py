@@ -1,7 +1,8 @@
-"""The highest boot number of each peer, remembered over restarts (protocols.md 1.3).
+"""Persists the highest boot number seen from each peer (docs/internals/formation.md).
 
-A peer whose number went down runs on an older state of its disk: it forgot votes and acknowledgements. What
-is lost here, with the whole file or for want of space, is only that such a peer may not be noticed.
+A peer whose boot number decreases runs on a rolled-back disk and has lost votes and
+acknowledgements. If this file is lost or cannot be written, the only effect is that such a peer may
+go undetected.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _VERSION: Final = 1
 
 
 class PeerBoots:
-    """The numbers in one file of a data directory, and its only writer."""
+    """The peers' boot numbers. This class is the only writer of their file."""
 
     def __init__(self, disk: Disk, directory: str, boots: Mapping[NodeId, int]) -> None:
         self._disk = disk
@@ -31,7 +32,7 @@ class PeerBoots:
 
     @classmethod
     def load(cls, disk: Disk, directory: str) -> PeerBoots:
-        """What was remembered; nothing if there is no file or it fails its checks. Raises: FatalStop."""
+        """Load the numbers, or start empty if the file is missing or corrupt. Raises: FatalStop."""
         path = os.path.join(directory, BOOTS_NAME)
         try:
             data = read_file(disk, path)
@@ -49,13 +50,13 @@ class PeerBoots:
         return self._boots
 
     def saw(self, peer: NodeId, boot: int) -> None:
-        """Remember ``boot`` if it is the highest of ``peer``; durable when this returns. Raises: FatalStop."""
+        """Durably record ``boot`` if it is the highest seen from ``peer``. Raises: FatalStop."""
         if boot <= self._boots.get(peer, 0):
             return
         self._remember({**self._boots, peer: boot})
 
     def begin_anew(self, boots: Mapping[NodeId, int]) -> None:
-        """Remember these numbers alone, and who else was there. Raises: FatalStop."""
+        """Keep ``boots`` and reset every other known peer to 0. Raises: FatalStop."""
         known = {**dict.fromkeys(self._boots, 0), **boots}
         if known != self._boots:
             self._remember(known)
@@ -64,7 +65,7 @@ class PeerBoots:
         try:
             write_file(self._disk, self._directory, BOOTS_NAME, encode_boots(boots))
         except DiskFull as error:
-            # known while this process lives; to shut out peers is worse
+            # The numbers stay in memory. Refusing the peers would be worse.
             log.warning("transport.boots.unsaved", boots=boots, why=str(error))
         except OSError as error:
             raise FatalStop(f"{self._directory}: {error}", exit_code=EXIT_DISK) from error
@@ -72,18 +73,21 @@ class PeerBoots:
 
 
 def forget_starts(disk: Disk, directory: str) -> None:
-    """Remember who was there, but no numbers: for who begins anew, and after a `sos recover`, where all survivors count as
-    they are. Raises: FatalStop."""
+    """Reset all boot numbers to 0 but keep the peer ids. Raises: FatalStop.
+
+    A new incarnation does this, and so does `sos recover`, which accepts the survivors in their
+    current state.
+    """
     PeerBoots.load(disk, directory).begin_anew({})
 
 
 def encode_boots(boots: Mapping[NodeId, int]) -> bytes:
-    """One line of JSON, one line with its CRC; a person may read it."""
+    """Encode the numbers as a line of JSON followed by a line with its CRC."""
     return encode_document({"version": _VERSION, "boots": boots})
 
 
 def decode_boots(data: bytes) -> dict[NodeId, int] | None:
-    """None if the bytes fail their checks. Raises: MadeByNewer."""
+    """Decode the numbers, or return None if the bytes are corrupt. Raises: MadeByNewer."""
     document = decode_document(data)
     if document is None:
         return None

@@ -1,8 +1,8 @@
-"""One TCP connection between two cores: handshake, then sealed frames, as a buffered asyncio protocol.
+"""One TCP connection between two nodes: a handshake followed by authenticated frames.
 
-Before the handshake is done the connection reads exactly the bytes of the next fixed-size message, so an
-unauthenticated socket holds less than 1 KiB. It decides nothing: whom to talk to, and which of several
-connections lives, is its ``Switchboard``'s business (``sos.raft.transport.node_transport``).
+During the handshake, the connection reads exactly the bytes of the next fixed-size message, so an
+unauthenticated socket holds less than 1 KiB. The connection's ``Switchboard`` decides which peers
+to accept and which of several connections to keep.
 """
 
 from __future__ import annotations
@@ -34,14 +34,15 @@ from sos.raft.transport.handshake import (
     RefusalCode,
 )
 
-# Above what Raft sends unacknowledged, so that only a peer that stopped reading ever meets it.
+# Larger than Raft's replication window, so only a peer that has stopped reading reaches it.
 OUTPUT_BYTES_MAX: Final = 2 * PEER_UNACKED_BYTES_MAX
-# Start writing before the turn ends: the kernel and the peer work meanwhile.
+# At this size, writing starts before the loop iteration ends, so that the kernel and the peer work
+# in parallel.
 _FLUSH_BYTES: Final = 1 * MIB
 
 
 class Stage(Enum):
-    """Which message a connection waits for."""
+    """The message that a connection is waiting for."""
 
     HELLO = "hello"
     CLAIM = "claim"
@@ -51,39 +52,39 @@ class Stage(Enum):
 
 
 class Switchboard(Protocol):
-    """Decides for connections. Called in the loop's thread."""
+    """Makes the decisions for a connection and receives its events, in the loop's thread."""
 
     def own_claim(self, connection: Connection) -> Claim | None:
-        """What to state to this peer now; None: a better connection exists or is about to."""
+        """Return the claim to send, or None if a better connection exists or is about to open."""
         ...
 
     def judge_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
-        """Whether to refuse the peer, who proved the key."""
+        """Return the reason to refuse a peer that has proved the cluster key, or None to accept."""
         ...
 
     def take_refusal(self, refusal: Refusal) -> Ended:
-        """What the peer's refusal means to this side."""
+        """Interpret the peer's refusal."""
         ...
 
     def opened(self, connection: Connection) -> None:
-        """Both sides agreed; ``connection.peer`` is set."""
+        """Called when both sides have accepted. ``connection.peer`` is set."""
         ...
 
     def received(self, connection: Connection, channel: int, payload: bytes) -> None:
-        """A verified frame; never a ping."""
+        """Called with each verified frame except pings."""
         ...
 
     def closed(self, connection: Connection) -> None:
-        """The connection ended, for the reason in ``connection.ended``. Called once."""
+        """Called once when the connection ends. ``connection.ended`` has the reason."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """Why a connection ended.
+    """The reason why a connection ended.
 
-    ``refusal``: one side refused (``by_peer``: the other one). ``wrong_frame``: what came was not the next
-    frame of this connection. ``detail``: of the refusal.
+    ``refusal`` and ``detail`` are set if one side refused the other, and ``by_peer`` if the peer
+    did. ``wrong_frame`` means that a frame failed verification.
     """
 
     text: str
@@ -91,16 +92,16 @@ class Ended:
     by_peer: bool = False
     detail: int = 0
     wrong_frame: bool = False
-    by_design: bool = False  # this node makes it anew, or has a better one
+    by_design: bool = False  # This node is reconnecting or has a better connection.
 
     @property
     def is_ordinary(self) -> bool:
-        """Part of ordinary life: nobody has to do anything."""
+        """Whether this is routine and needs no attention from an operator."""
         return self.by_design or self.refusal in HARMLESS
 
 
 class Connection(asyncio.BufferedProtocol):
-    """``wanted`` is the name that was dialed, or None on the accepting side."""
+    """A connection to a peer. ``wanted`` is the dialed name, or None on the accepting side."""
 
     def __init__(
         self,
@@ -115,17 +116,21 @@ class Connection(asyncio.BufferedProtocol):
         self.stage = Stage.HELLO
         self.wanted = wanted
         self.peer: Claim | None = None
-        self.number = 0  # the dialer's number of this attempt; both sides know it
+        self.number = 0  # The dialer's sequence number for this attempt, known to both sides.
         self.ended: Ended | None = None
         self.remote = "?"
         self.was_opened = False
-        self.has_untried_key = False  # the peer rejected one spelling of the key: dial again
-        self.skew_ms: int | None = None  # how far the peer's clock was ahead when it opened
-        self.clock_base_ms = 0.0  # and the switchboard's wall clock less its monotonic one
-        self.joint = False  # both are formed, in one cluster: the switchboard sets it when it opens
-        self.settled: asyncio.Future[None] = loop.create_future()  # open or ended
+        # The peer rejected one spelling of the cluster key, and another one remains to be tried.
+        self.has_untried_key = False
+        # How far the peer's clock was ahead when the connection opened.
+        self.skew_ms: int | None = None
+        self.clock_base_ms = 0.0  # The local wall clock minus the monotonic clock at that time.
+        # Whether both nodes are formed and in the same cluster. Set when the connection opens.
+        self.joint = False
+        # Done once the connection is open or has ended.
+        self.settled: asyncio.Future[None] = loop.create_future()
         self.created_at = self.heard_at = self.sent_at = loop.time()
-        # Its silence before that may have been this process's own.
+        # Silence before this time is ignored, because this process may have been stalled.
         self.excused_at = self.created_at
         self._loop = loop
         self._switchboard = switchboard
@@ -146,7 +151,7 @@ class Connection(asyncio.BufferedProtocol):
         self._out_bytes_max = output_bytes_max
         self._flush_due = False
 
-    # --- asyncio -----------------------------------------------------------------------------------
+    # --- asyncio ----------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are not subclasses of asyncio's.
         made = self._transport = cast(asyncio.Transport, transport)
@@ -190,9 +195,11 @@ class Connection(asyncio.BufferedProtocol):
             Ended(f"connection lost: {exc}" if exc else "the other side closed the connection")
         )
 
-    # --- what the transport uses ---------------------------------------------------------------------
+    # --- calls from the node transport ------------------------------------------------------------
     def send(self, channel: int, payload: bytes) -> bool:
-        """Queue one frame for the end of this turn of the loop; False: too much waits already."""
+        """Queue a frame for the end of this loop iteration. Returns False if it cannot be
+        queued.
+        """
         transport, writer = self._transport, self._writer
         if self.stage is not Stage.OPEN or transport is None or writer is None:
             return False
@@ -210,14 +217,16 @@ class Connection(asyncio.BufferedProtocol):
         return True
 
     def refuse(self, refusal: Refusal) -> None:
-        """Tell the peer why, and close."""
+        """Send the refusal to the peer and close."""
         if self._transport is not None and self.stage is not Stage.CLOSED:
             self._transport.write(self._handshake.refusal(refusal))
         ended = Ended(refusal.text, refusal=refusal.code, detail=refusal.detail)
         self.close(ended, gently=True)
 
     def close(self, ended: Ended, *, gently: bool = False) -> None:
-        """End it now: nothing that arrives later is looked at. ``gently``: let what was written leave."""
+        """Close now and ignore further input. With ``gently``, written bytes are still
+        delivered.
+        """
         transport = self._transport
         self._end(ended)
         if transport is not None:
@@ -228,15 +237,15 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def version(self) -> int:
-        """Of the node protocol on this connection; 0 before it is agreed."""
+        """The negotiated version of the node protocol, or 0 before negotiation."""
         return self._handshake.version
 
     def shrink(self) -> None:
-        """Give back memory that large frames needed."""
+        """Release the buffer space that large frames needed."""
         if self._reader is not None and self.stage is Stage.OPEN:
             self._reader.shrink()
 
-    # --- handshake -------------------------------------------------------------------------------------
+    # --- handshake --------------------------------------------------------------------------------
     def _on_message(self, message: bytes) -> None:
         if self.stage is Stage.HELLO:
             self._on_hello(message)
@@ -293,13 +302,15 @@ class Connection(asyncio.BufferedProtocol):
     def _on_handshake_failed(self, failure: HandshakeFailed) -> None:
         code = failure.code
         if self._transport is not None and code is RefusalCode.OTHER_KEY and self.wanted is None:
-            # Under another key this MAC is wrong too: that is how the dialer learns what is the matter.
+            # The dialer cannot verify this message's MAC either, which shows it that the keys
+            # differ.
             self.refuse(Refusal(code=code))
         elif code is RefusalCode.OTHER_KEY and self._keys.reject(self.remote, self._handshake.key):
             self.has_untried_key = True
             self.close(Ended("trying another spelling of the cluster key", by_design=True))
         else:
-            gently = code is RefusalCode.OTHER_VERSION  # our hello tells the other side
+            # The hello shows the peer which versions this node supports.
+            gently = code is RefusalCode.OTHER_VERSION
             if gently and self._transport is not None and self.wanted is None:
                 self._transport.write(self._handshake.hello())
             self.close(Ended(str(failure), refusal=code), gently=gently)
@@ -318,7 +329,7 @@ class Connection(asyncio.BufferedProtocol):
         if not self.settled.done():
             self.settled.set_result(None)
 
-    # --- frames -----------------------------------------------------------------------------------------
+    # --- frames -----------------------------------------------------------------------------------
     def _take_frames(self, nbytes: int) -> None:
         reader = self._reader
         assert reader is not None
@@ -339,7 +350,7 @@ class Connection(asyncio.BufferedProtocol):
         self.flush()
 
     def flush(self) -> None:
-        """Write what is queued."""
+        """Write the queued frames."""
         if not self._out or self._transport is None or self.stage is not Stage.OPEN:
             return
         parts, self._out, self._out_bytes = self._out, [], 0

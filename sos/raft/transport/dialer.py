@@ -1,7 +1,8 @@
-"""Keeps one peer connected: resolves its name off the loop, dials, waits longer after each failure.
+"""Keeps one peer connected: resolves its address off the loop and dials with exponential back-off.
 
-The higher name of a pair dials at once when a connection is lost, the lower one a moment later: so that they
-rarely cross, and a connection that only one side can make still comes up (pysyncobj.md, D11 and section 4).
+When a connection is lost, the node with the higher name redials at once and the other one a moment
+later. Their attempts thus rarely cross, and a connection that only one side can open is still
+restored.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _YIELD_S: Final = 0.02
 
 
 class Dialer:
-    """One name and its address. ``connection(name)`` makes the protocol of an attempt."""
+    """Dials one name at one address. ``connection(name)`` creates the protocol for each attempt."""
 
     def __init__(
         self,
@@ -51,22 +52,23 @@ class Dialer:
         self._task: asyncio.Task[None] | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Begin to dial."""
+        """Start dialing."""
         self._task = loop.create_task(self._run())
-        # Its error reaches the loop's handler: a node that dials no more must not look sound.
+        # Pass a failure to the loop's exception handler: a node that stopped dialing must not look
+        # healthy.
         self._task.add_done_callback(lambda task: task.cancelled() or task.result())
 
     def lost(self) -> None:
-        """The name may not be connected any more: look again."""
+        """Check again whether the peer is connected."""
         self._wake.set()
 
     def cancel(self) -> None:
-        """Dial no more."""
+        """Stop dialing."""
         if self._task is not None:
             self._task.cancel()
 
     async def stop(self) -> None:
-        """Dial no more; returns when nothing runs."""
+        """Stop dialing and wait for the task to end."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
@@ -96,7 +98,7 @@ class Dialer:
             return
 
     async def _attempt(self) -> Ended | None:
-        """Dial once. Returns None when the connection opened, else why not."""
+        """Dial once. Returns None if the connection opened, and otherwise the reason."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(PEER_CONNECT_S_MAX):
@@ -119,7 +121,8 @@ class Dialer:
         if not connection.settled.done():
             connection.close(Ended(f"it does not answer the handshake within {PEER_DEAD_S:g} s"))
         if connection.has_untried_key:
-            return await self._attempt()  # no back-off: a peer with a wrong key exits soon
+            # Skip the back-off, because a peer with the wrong key exits soon.
+            return await self._attempt()
         return None if connection.was_opened else connection.ended
 
 

@@ -1,10 +1,10 @@
-"""Frames of an open connection: length, counter, channel, payload, MAC under the session key. Pure.
+"""The frames of an open connection, authenticated with the session key. Pure.
 
-    u32 length of what follows | u64 counter | u8 channel | payload | 16 bytes MAC over all of it
+    u32 length of the rest | u64 counter | u8 channel | payload | 16-byte MAC of the frame
 
-The counter starts at 0 and rises by one: a frame that is replayed, lost, swapped or comes from another
-connection ends the connection. The length is checked against the cap before anything is allocated.
-Which MAC it is depends on the ``version`` of the node protocol that the handshake agreed on.
+The counter starts at 0 and increases by one, so a frame that is replayed, lost, reordered or taken
+from another connection closes the connection. The length is checked against the limit before any
+allocation. The negotiated protocol version selects the MAC.
 """
 
 from __future__ import annotations
@@ -26,22 +26,25 @@ _HEADER: Final = struct.Struct(">IQB")
 _LENGTH: Final = struct.Struct(">I")
 _NUMBERS: Final = struct.Struct(">QB")
 _MAC_BYTES: Final = 16
-_OVERHEAD_BYTES: Final = _NUMBERS.size + _MAC_BYTES  # of what the length counts
+# The bytes that the length field counts in addition to the payload.
+_OVERHEAD_BYTES: Final = _NUMBERS.size + _MAC_BYTES
 PAYLOAD_BYTES_MAX: Final = FRAME_BYTES_MAX - _OVERHEAD_BYTES
 _NONCE_BYTES: Final = 12
 _LARGE_BYTES: Final = 16 * KIB
-_JOIN_BYTES: Final = 64 * KIB  # beyond this a copy costs more than one more buffer in the write
+# Above this size, copying the payload costs more than writing it as a separate buffer.
+_JOIN_BYTES: Final = 64 * KIB
 
 _READ_BYTES: Final = 128 * KIB
 _KEEP_BYTES: Final = 2 * MIB
-_TAIL_BYTES: Final = 32 * KIB  # less room than this is not worth a system call
+_TAIL_BYTES: Final = 32 * KIB  # A read into less space than this is not worth a system call.
 
 
 class FrameError(ValueError):
-    """What arrived is not the next frame of this connection: close it, trust nothing that follows."""
+    """The received bytes are not the next valid frame. The connection must be closed."""
 
 
-_Mac = Callable[[bytes, bytes | memoryview], bytes]  # of a frame's header and payload
+# Computes the MAC from a frame's header and payload.
+_Mac = Callable[[bytes, bytes | memoryview], bytes]
 
 
 def _mac_of_version(key: bytes, version: int) -> _Mac:
@@ -49,16 +52,19 @@ def _mac_of_version(key: bytes, version: int) -> _Mac:
 
 
 def _polynomial_mac(key: bytes) -> _Mac:
-    """The tag of ChaCha20-Poly1305 with the payload as additional data (RFC 8439 2.8; docs/decisions/0103).
+    """Return the ChaCha20-Poly1305 MAC, with the payload as associated data (RFC 8439 2.8).
 
-    The nonce is the end of the header: its counter never repeats under one key. The tag covers the length by itself.
+    The nonce is the end of the header, whose counter never repeats under one key. The tag covers
+    the payload length.
     """
     encrypt = ChaCha20Poly1305(key).encrypt
     return lambda header, payload: encrypt(header[-_NONCE_BYTES:], b"", payload)
 
 
 def _hashed_mac(key: bytes) -> _Mac:
-    """Of version 1: keyed BLAKE2b for small frames, HMAC-SHA-256 for large ones."""
+    """Return the MAC of version 1: keyed BLAKE2b for small frames and HMAC-SHA-256 for large
+    ones.
+    """
     small = hashlib.blake2b(key=key, digest_size=_MAC_BYTES)
     large = hmac.new(key, digestmod="sha256")
 
@@ -72,7 +78,7 @@ def _hashed_mac(key: bytes) -> _Mac:
 
 
 class FrameWriter:
-    """Seals payloads, in order."""
+    """Encodes payloads as consecutive authenticated frames."""
 
     __slots__ = ("_counter", "_mac")
 
@@ -81,7 +87,7 @@ class FrameWriter:
         self._counter = 0
 
     def seal_into(self, parts: list[bytes], channel: int, payload: bytes) -> int:
-        """Append the pieces of one frame to ``parts``; returns how many bytes they hold."""
+        """Append the buffers of one frame to ``parts``, and return their total size."""
         size = len(payload)
         assert size <= PAYLOAD_BYTES_MAX
         header = _HEADER.pack(size + _OVERHEAD_BYTES, self._counter, channel)
@@ -95,10 +101,10 @@ class FrameWriter:
 
 
 class FrameReader:
-    """Received bytes, cut into verified frames without copying them more than a constant number of times.
+    """Splits received bytes into verified frames, copying each byte a bounded number of times.
 
-    ``space()`` is where the next bytes go, ``filled(n)`` says how many came, ``take()`` gives payloads until
-    there is no whole one; ``channel`` is that of the last payload.
+    The caller reads into ``space()``, reports the count to ``filled``, and calls ``take`` until it
+    returns None. ``channel`` is the channel of the last payload.
     """
 
     __slots__ = ("_buffer", "_counter", "_end", "_mac", "_start", "_view", "channel")
@@ -112,24 +118,25 @@ class FrameReader:
         self._allocate(_READ_BYTES)
 
     def space(self) -> memoryview:
-        """A writable view, never empty."""
+        """Return a non-empty view to read into."""
         start, end = self._start, self._end
         if start == end:
             self._start = self._end = 0
         elif start and len(self._buffer) - end < _TAIL_BYTES:
-            # ``take`` left less than one frame: at most one move per frame, so the work stays linear.
+            # Less than one frame remains, so each frame is moved at most once and the work stays
+            # linear.
             self._view[: end - start] = self._view[start:end]
             self._start, self._end = 0, end - start
         return self._view[self._end :]
 
     def filled(self, count: int) -> None:
-        """``count`` more bytes are in the view that ``space`` gave."""
+        """Record that ``count`` bytes were read into the view from ``space``."""
         self._end += count
 
     def take(self) -> bytes | None:
-        """The next whole frame's payload, or None.
+        """Return the payload of the next complete frame, or None.
 
-        Raises: FrameError if the length is beyond the cap, the MAC wrong or the counter not the next.
+        Raises: FrameError if the length, MAC or counter is invalid.
         """
         start = self._start
         have = self._end - start
@@ -158,12 +165,12 @@ class FrameReader:
         return bytes(payload)
 
     def shrink(self) -> None:
-        """Give back what one large frame needed; called now and then, not per frame."""
+        """Release the space that a large frame needed. Called periodically, not per frame."""
         if len(self._buffer) > _READ_BYTES and self._end - self._start < _READ_BYTES:
             self._resize(_READ_BYTES)
 
     def _grow(self, whole: int) -> None:
-        # Room for the next frame's beginning too: large frames come in rows.
+        # Leave space for the start of the next frame, because large frames come in series.
         self._resize(max(whole, min(2 * whole, _KEEP_BYTES)))
 
     def _resize(self, capacity: int) -> None:

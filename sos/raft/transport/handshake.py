@@ -1,20 +1,20 @@
-"""The mutual handshake of two cores under the cluster key, as a machine without I/O. Pure.
+"""The handshake in which two nodes prove the cluster key to each other, without I/O. Pure.
 
-Both sides prove the key over fresh nonces of both (HMAC-SHA-256) and state who they are; every message has
-a fixed size, so nothing is allocated, and nothing but the hello is looked at, before its MAC was checked:
+Each side sends an HMAC-SHA-256 over fresh nonces from both sides, together with a claim of its
+identity. Every message has a fixed size, and only the hello is parsed before its MAC is checked.
 
-    dialer    hello: magic, versions, nonce                     (40 bytes)
+    dialer    hello: magic, versions, nonce                         (40 bytes)
     acceptor  hello
-    dialer    claim: who I am, whom I want, MAC over all so far (170 bytes)
-    acceptor  claim or refusal, MAC over all so far
-    dialer    acceptance or refusal, MAC over all so far
+    dialer    claim: identity, dialed name, MAC of the transcript   (170 bytes)
+    acceptor  claim or refusal, MAC of the transcript
+    dialer    acceptance or refusal, MAC of the transcript
 
-A hello names the highest and the lowest version of the node protocol that its sender speaks, and stays as it is in
-all of them; the highest that both speak is used. What goes over the connection afterwards (claims, frames, kinds of
-Raft messages) belongs to that version. Both hellos are under the MACs, so nobody in between can lower it.
+The hello has the same format in every version and gives the range of protocol versions that its
+sender supports. The highest common version governs everything after it. The MACs cover both hellos,
+so an attacker cannot force a downgrade.
 
-Each direction then has a session key of its own (``sos.raft.transport.frames``). There is no secrecy: what must not
-be read on the wire waits for node TLS (design, section 7). Rules of refusal: protocols.md 1.4 to 1.6.
+Each direction then has its own session key for ``frames``. Traffic is authenticated but not
+encrypted. ``identity_policy`` decides whether to accept a claim.
 """
 
 from __future__ import annotations
@@ -32,14 +32,15 @@ from sos.base.values import value
 from sos.raft import epochs
 from sos.raft.api import NodeId
 
-VERSION: Final = 2  # the highest that this release speaks; it differs from 1 in the MAC of frames
+VERSION: Final = 2  # The highest supported version. It differs from version 1 in the MAC of frames.
 VERSION_LOWEST: Final = 1
 NONCE_BYTES: Final = 32
-# The end of a request's head (RFC 9112 2.1): a web server that is dialed by mistake answers. Silent, it passes for a busy node.
+# The nonce ends like an HTTP request head (RFC 9112 2.1), so that a web server dialed by mistake
+# replies. A silent server would look like a busy node.
 NONCE_END: Final = b"\r\n\r\n"
 SESSION_BYTES: Final = 8
 
-ANY_NAME: Final = ""  # dialed: whoever answers at an address to join
+ANY_NAME: Final = ""  # The dialed name for a join address, where any node may answer.
 
 _MAGIC: Final = b"SOSN"
 _HELLO: Final = struct.Struct(">4sBB2x32s")  # magic, highest and lowest version, nonce
@@ -48,7 +49,8 @@ _REFUSAL: Final = struct.Struct(">BBQ49s")
 _BODY_BYTES: Final = _CLAIM.size
 _MAC_BYTES: Final = 32
 HELLO_BYTES: Final = _HELLO.size
-MESSAGE_BYTES: Final = _BODY_BYTES + _MAC_BYTES  # claim, refusal and acceptance alike
+# Claims, refusals and acceptances have the same size.
+MESSAGE_BYTES: Final = _BODY_BYTES + _MAC_BYTES
 _UNFORMED: Final = bytes(16)
 _NAME: Final = re.compile(r"[a-z0-9-]{1,32}")
 _INCARNATION: Final = re.compile(r"[0-9a-f]{16}")
@@ -61,9 +63,9 @@ class _Kind(Enum):
 
 
 class RefusalCode(Enum):
-    """Why two cores do not talk; the value travels, never reuse one."""
+    """The reason why one node refuses another. The values are sent on the wire and never reused."""
 
-    NO_KNOWN_REASON = 0  # a number that this release does not know
+    NO_KNOWN_REASON = 0  # Stands for a code that this release does not know.
     OTHER_KEY = 1
     OTHER_VERSION = 2
     SELF = 3
@@ -83,7 +85,7 @@ class RefusalCode(Enum):
     OTHER_EPOCH = 17
 
 
-# Part of ordinary life when both sides dial at once: nobody has to do anything.
+# These refusals are routine when both sides dial at once.
 HARMLESS: Final = frozenset({RefusalCode.STALE_CONNECTION, RefusalCode.CROSSING_CONNECTION})
 
 _TEXTS: Final[Mapping[RefusalCode, str]] = {
@@ -118,7 +120,7 @@ _TOLD: Final = {
     "as an empty member once the others run without it",
 }
 
-# A code speaks of the side that is refused; these mean another one to that side.
+# A code describes the refused node, so these codes are reversed from that node's point of view.
 _TURNED: Final = {
     RefusalCode.OLD_EPOCH: RefusalCode.NEW_EPOCH,
     RefusalCode.NEW_EPOCH: RefusalCode.OLD_EPOCH,
@@ -127,11 +129,12 @@ _TURNED: Final = {
 
 @value()
 class Refusal:
-    """A refusal as it travels.
+    """A refusal as it is sent on the wire.
 
-    ``detail``: the connection number that a stale dialer has to exceed, or the later one of two epochs; with ``OLD_BOOT``
-    and ``REMOVED`` 1 if the one who refuses serves, and so without the other. ``node``: who refuses; "" if that is a
-    release that does not tell.
+    ``detail`` depends on the code. For a stale connection it is the number that the dialer must
+    exceed, and for an epoch mismatch it is the later epoch. For ``OLD_BOOT`` and ``REMOVED`` it is
+    1 if the refusing node is serving without the refused one. ``node`` is the refusing node, or ""
+    from a release that does not send it.
     """
 
     code: RefusalCode
@@ -140,22 +143,22 @@ class Refusal:
 
     @property
     def text(self) -> str:
-        """What is wrong and what to do, for a log line or a status."""
+        """The problem and its remedy, for a log line or the status."""
         return _TEXTS[self.code]
 
     @property
     def told_text(self) -> str:
-        """The same for the side that was refused."""
+        """The problem and its remedy from the refused node's point of view."""
         return _TOLD.get(self.code, self.text)
 
     @property
     def turned(self) -> Refusal:
-        """The same as the side says it that was refused."""
+        """This refusal from the refused node's point of view."""
         return replace(self, code=_TURNED.get(self.code, self.code))
 
 
 class HandshakeFailed(Exception):
-    """The peer did not prove the key, or is no peer at all: close the connection."""
+    """The peer did not prove the key or is not an SOS node. The connection must be closed."""
 
     def __init__(self, code: RefusalCode, text: str = "") -> None:
         super().__init__(text or _TEXTS[code])
@@ -164,7 +167,9 @@ class HandshakeFailed(Exception):
 
 @value()
 class LocalIdentity:
-    """Who this node is. ``cluster_id is None``: not formed. ``boot`` rises with every start (protocols.md 1.3)."""
+    """This node's identity. ``cluster_id`` is None until it is formed; ``boot`` counts its
+    starts.
+    """
 
     node: NodeId
     boot: int
@@ -186,16 +191,17 @@ class LocalIdentity:
 
 @value()
 class Claim:
-    """What one side says of itself, bound by the MAC to both nonces."""
+    """One side's statement of its identity, which the MAC binds to both nonces."""
 
     node: NodeId
     boot: int
     cluster_id: bytes | None
     epoch: int
-    session: bytes  # 8 random bytes of the process: tells a second process with one identity
+    # 8 random bytes per process, which reveal a second process with the same identity.
+    session: bytes
     wall_ms: int
-    connection: int  # the dialer numbers its attempts; the acceptor repeats the number
-    wanted: str  # the dialer: name that should answer; the acceptor: ""
+    connection: int  # The dialer's attempt number, which the acceptor echoes.
+    wanted: str  # The name that the dialer expects to reach, or "" from the acceptor.
 
     @property
     def name(self) -> str:
@@ -204,42 +210,46 @@ class Claim:
 
 @value()
 class Acceptance:
-    """The dialer agrees: the connection is open."""
+    """The dialer's acceptance, which opens the connection."""
 
 
 @value()
 class SessionKeys:
-    """One key per direction, of this connection only."""
+    """The keys of one connection, one for each direction."""
 
     send: bytes
     receive: bytes
 
 
 class Handshake:
-    """The bytes of one handshake. The caller moves them and decides; order as in the module's docstring."""
+    """Encodes and verifies the messages of one handshake. The caller does the I/O and decides."""
 
     def __init__(
         self, *, dialing: bool, key: bytes, nonce: bytes, other_spellings: Sequence[bytes] = ()
     ) -> None:
-        """An acceptor adopts the one of ``other_spellings`` that the dialer's claim proves."""
+        """An acceptor adopts whichever of ``other_spellings`` of the key the dialer's claim
+        proves.
+        """
         assert len(nonce) == NONCE_BYTES
-        self.key = key  # a dialer may replace it until it sends its claim
+        self.key = key  # A dialer may replace the key until it sends its claim.
         self._other_spellings = other_spellings
         self._dialing = dialing
         self._own_hello = _HELLO.pack(_MAGIC, VERSION, VERSION_LOWEST, nonce)
-        self.version = 0  # of the node protocol, once the other hello was taken
+        self.version = 0  # The negotiated protocol version, set by ``take_hello``.
         self._transcript = self._own_hello if dialing else b""
 
     def hello(self) -> bytes:
-        """The first message of this side; an acceptor calls ``take_hello`` first."""
+        """Return this side's first message. An acceptor calls ``take_hello`` before sending it."""
         return self._own_hello
 
     def take_hello(self, data: bytes) -> None:
-        """Raises: HandshakeFailed for anything that is not a hello, or if no version is common to both sides."""
+        """Read the peer's hello. Raises: HandshakeFailed if it is invalid or no version is
+        shared.
+        """
         magic, highest, lowest, _ = _HELLO.unpack(data)
         if magic != _MAGIC:
             raise HandshakeFailed(RefusalCode.NOT_A_NODE)
-        lowest = lowest or highest  # what stands there was zero before it had a meaning
+        lowest = lowest or highest  # Releases that support only one version send zero here.
         common = min(highest, VERSION)
         if common < max(lowest, VERSION_LOWEST):
             theirs, ours = _range(lowest, highest), _range(VERSION_LOWEST, VERSION)
@@ -249,11 +259,11 @@ class Handshake:
                 "two by way of a release that speaks both",
             )
         self.version = common
-        # Both transcripts read dialer first, whoever computes them.
+        # On both sides, the transcript starts with the dialer's hello.
         self._transcript += data if self._dialing else data + self._own_hello
 
     def claim(self, claim: Claim) -> bytes:
-        """This side's claim as a message."""
+        """Encode this side's claim."""
         name, _, incarnation = claim.node.partition("@")
         body = _CLAIM.pack(
             _Kind.CLAIM.value,
@@ -270,20 +280,21 @@ class Handshake:
         return self._seal(body)
 
     def refusal(self, refusal: Refusal) -> bytes:
-        """This side's refusal as a message; the connection is closed after it."""
+        """Encode this side's refusal, after which the connection is closed."""
         body = _REFUSAL.pack(
             _Kind.REFUSAL.value, refusal.code.value, refusal.detail, refusal.node.encode()
         )
         return self._seal(body.ljust(_BODY_BYTES, b"\0"))
 
     def acceptance(self) -> bytes:
-        """The dialer's last message."""
+        """Encode the dialer's acceptance."""
         return self._seal(bytes([_Kind.ACCEPTANCE.value]).ljust(_BODY_BYTES, b"\0"))
 
     def open(self, message: bytes) -> Claim | Refusal | Acceptance:
-        """The peer's message, after its MAC was checked.
+        """Verify and decode the peer's message.
 
-        Raises: HandshakeFailed(OTHER_KEY) if the MAC is wrong; (NOT_A_NODE) if an authenticated body is nonsense.
+        Raises: HandshakeFailed with OTHER_KEY if the MAC is wrong, or with NOT_A_NODE if the body
+        is malformed.
         """
         body, mac = message[:_BODY_BYTES], message[_BODY_BYTES:]
         for key in (self.key, *(() if self._dialing else self._other_spellings)):
@@ -299,7 +310,9 @@ class Handshake:
             raise HandshakeFailed(RefusalCode.NOT_A_NODE) from error
 
     def session_keys(self) -> SessionKeys:
-        """Keys bound to both claims. Call it when the acceptor's claim was sent (acceptor) or opened (dialer)."""
+        """Derive keys bound to both claims. Call this once the acceptor's claim is sent or
+        verified.
+        """
         master = hmac.digest(self.key, b"sos node session" + self._transcript, "sha256")
         from_dialer = hmac.digest(master, b"dialer", "sha256")
         from_acceptor = hmac.digest(master, b"acceptor", "sha256")
@@ -313,7 +326,7 @@ class Handshake:
         return message
 
     def _mac(self, key: bytes, body: bytes, *, by_dialer: bool) -> bytes:
-        # The role is in the MAC: a message reflected to its sender proves nothing.
+        # The MAC covers the role, so a message that is reflected to its sender fails.
         role = b"sos node dialer" if by_dialer else b"sos node acceptor"
         return hmac.digest(key, role + self._transcript + body, "sha256")
 
@@ -361,27 +374,28 @@ def _text(padded: bytes) -> str:
 
 @value()
 class LiveLink:
-    """What a verdict needs to know of an open connection."""
+    """The facts about an open connection that ``judge`` needs."""
 
     node: NodeId
     boot: int
     session: bytes
     connection: int
-    is_silent: bool = False  # for as long as a dead one
+    is_silent: bool = False  # Whether it has been silent for longer than the dead-peer timeout.
 
 
 @value()
 class Acquaintances:
-    """What this node knows of others when it judges a claim."""
+    """What this node knows about its peers when it checks a claim."""
 
     members: Collection[NodeId] = ()
     removed: Collection[NodeId] = ()
-    boots: Mapping[NodeId, int] = field(default_factory=dict)  # highest boot number seen
+    # The highest boot number seen from each peer.
+    boots: Mapping[NodeId, int] = field(default_factory=dict)
     live: Collection[LiveLink] = ()
 
 
 def skew_ms(claim: Claim, wall_ms: int) -> int:
-    """How far the peer's clock is ahead of ours, the way of the message included."""
+    """Return how far the peer's clock is ahead of the local one, ignoring the transit time."""
     return claim.wall_ms - wall_ms
 
 
@@ -394,10 +408,11 @@ def judge(
     wall_ms: int,
     known: Acquaintances,
 ) -> Refusal | None:
-    """Whether to talk to whoever proved the key and makes ``claim`` (protocols.md 1.3, 1.4, 1.6).
+    """Return the reason to refuse a peer that has proved the key and sent ``claim``, or None.
 
-    ``wanted``: the name that was dialed, or ANY_NAME; ``None`` on the accepting side. An incarnation that is merely unknown
-    is welcome: refusing it blocks for ever (model S5). Clocks matter only while one of the two is unformed.
+    ``wanted`` is the dialed name or ``ANY_NAME``, and None on the accepting side. An unknown
+    incarnation is accepted, because a wiped node could otherwise never rejoin. Clock skew is a
+    reason only while one of the two nodes is unformed.
     """
     code = _identity_trouble(local, session, claim, wanted) or _cluster_trouble(
         local, claim, wall_ms, known
@@ -452,11 +467,12 @@ def _live_trouble(claim: Claim, known: Acquaintances) -> Refusal | None:
             if link.session == claim.session:
                 if claim.connection <= link.connection:
                     return Refusal(code=RefusalCode.STALE_CONNECTION, detail=link.connection)
-            # A later boot may be an image of the running node (docs/decisions/0091).
+            # A process with a later boot number may be a disk image of the node that is still
+            # running.
             elif link.boot == claim.boot or not link.is_silent:
                 return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
         elif link.node.partition("@")[0] == claim.name and (
-            # A listed member may take its name back from a stranger, not the other way round.
+            # A member may take its name over from a non-member, but not the reverse.
             claim.node not in known.members or link.node in known.members
         ):
             return Refusal(code=RefusalCode.NAME_TAKEN)

@@ -1,6 +1,7 @@
-"""Finds out which node listens at an address, without becoming its peer.
+"""Finds out which node listens at an address, without opening a peer connection.
 
-The question is a claim that wants a name which no node can have. A node refuses that, and says who refuses.
+The probe dials a name that no node can have. The node refuses the connection, and the refusal
+carries its node id.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from sos.raft.transport.dialer import connect
 from sos.raft.transport.handshake import Claim, Refusal, RefusalCode
 
 NOBODY: Final = "?"
-UNTOLD: Final = "a node of release 0.1"  # which refuses without saying who it is
+UNTOLD: Final = "a node of release 0.1"  # That release does not send its node id in a refusal.
 
 
 class _Question:
-    """The ``Switchboard`` of one such connection, which never opens."""
+    """The ``Switchboard`` of a probe connection, which never opens."""
 
     def __init__(self, claim: Claim) -> None:
         self.node = ""
@@ -38,25 +39,29 @@ class _Question:
         return Ended(refusal.text, by_design=True)
 
     def opened(self, connection: Connection) -> None:
-        """Every claim is refused."""
+        """Never called, because every claim is refused."""
 
     def received(self, connection: Connection, channel: int, payload: bytes) -> None:
-        """Only open connections carry frames."""
+        """Never called, because only open connections carry frames."""
 
     def closed(self, connection: Connection) -> None:
-        """Who asks waits for ``connection.settled``."""
+        """Do nothing. The caller waits for ``connection.settled``."""
 
 
 async def who_answers(
     addresses: Resolved, claim: Claim, new_connection: Callable[[Switchboard], Connection]
 ) -> str | None:
-    """The id of the node at the first of ``addresses`` that takes a connection, or ``UNTOLD``; "": it has not this cluster's key; None: none does."""
+    """Return the id of the node at the first of ``addresses`` that accepts a connection.
+
+    Returns ``UNTOLD`` if the node does not send its id, "" if it does not prove the cluster key,
+    and None if no address accepts a connection.
+    """
     loop = asyncio.get_running_loop()
     for family, address in addresses:
         try:
             async with asyncio.timeout(PEER_CONNECT_S_MAX / len(addresses)):
                 sock = await connect(loop, family, address)
-        except OSError:  # also a TimeoutError
+        except OSError:  # This includes TimeoutError.
             continue
         question = _Question(claim)
         connection = new_connection(question)

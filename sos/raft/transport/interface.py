@@ -1,4 +1,4 @@
-"""What the transport and its users agree on: settings, handlers, and the status of a link."""
+"""The settings, handler interfaces and status records of the node transport."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from sos.raft.api import NodeId
 from sos.raft.transport.connection import OUTPUT_BYTES_MAX
 from sos.raft.transport.handshake import Claim, RefusalCode
 
-UNAUTHENTICATED_MAX: Final = 64  # then some give way: a proof of the key takes milliseconds
+# Above this count, connections are evicted. A real peer authenticates within milliseconds.
+UNAUTHENTICATED_MAX: Final = 64
 UNAUTHENTICATED_S_MAX: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransportSettings:
-    """Times in seconds and bounds; tests make them small."""
+    """Timeouts and limits of the transport. Tests use small values."""
 
     ping_s: float = PEER_PING_S
     dead_s: float = PEER_DEAD_S
@@ -26,7 +27,7 @@ class TransportSettings:
 
 
 class RaftHandler(Protocol):
-    """The Raft side: peers of the same cluster only."""
+    """Receives the events of connections to peers in the same cluster."""
 
     def on_connected(self, peer: NodeId, /) -> None: ...
 
@@ -36,20 +37,23 @@ class RaftHandler(Protocol):
 
 
 class FormationHandler(Protocol):
-    """Peers of which at least one, they or this node, is not formed."""
+    """Receives the events of connections on which at least one side is not formed."""
 
     def on_connected(self, claim: Claim, /) -> None: ...
 
     def on_disconnected(self, peer: NodeId, /) -> None: ...
 
     def on_message(self, peer: NodeId, payload: bytes, /) -> None:
-        """May raise MessageRefused."""
+        """Handle a formation message. Raising MessageRefused closes the connection."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkStatus:
-    """One name that is dialed, or an address to join (then without a name). ``trouble``: why it is not connected, or what is odd although it is."""
+    """The status of one dialed peer, or of a join address, which has no name.
+
+    ``trouble`` says why the peer is not connected, or warns about an open connection.
+    """
 
     name: str
     address: str
@@ -58,9 +62,9 @@ class LinkStatus:
     trouble: str | None
     refusal: RefusalCode | None
     skew_ms: int | None
-    refused_by_peer: bool = False  # of ``refusal``
+    refused_by_peer: bool = False  # Whether ``refusal`` came from the peer.
 
     @property
     def where(self) -> str:
-        """Whom or what is dialed, for a message."""
+        """The dialed name and address, for use in a message."""
         return f"{self.name} at {self.address}" if self.name else self.address

@@ -1,4 +1,4 @@
-"""Dials nodes of a cluster whose names are not known yet (`--join`), until a member is connected."""
+"""Dials the `--join` addresses, whose node names are unknown, until a member is connected."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from sos.raft.transport.interface import LinkStatus
 @dataclass(slots=True)
 class _Join:
     dialer: Dialer
-    link: Connection | None = None  # the last one that was made
-    name: str = ANY_NAME  # of who answered there before that
+    link: Connection | None = None  # The most recent connection.
+    name: str = ANY_NAME  # The name of the node that answered before that connection.
     trouble: Ended | None = None
 
     @property
     def answered(self) -> str:
-        """Who is at its address, as far as is known."""
+        """The name of the node at this address, or ``ANY_NAME`` if it is unknown."""
         link = self.link
         return link.peer.name if link and link.was_opened and link.peer else self.name
 
 
 class Joins:
-    """The addresses to join, each with its dialer. ``knows_cluster``: a member is connected, so nobody else is needed."""
+    """One dialer per join address. Dialing pauses while ``knows_cluster`` returns True."""
 
     def __init__(
         self,
@@ -51,19 +51,19 @@ class Joins:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Begin to dial."""
+        """Start dialing."""
         self._loop = loop
         for join in self._joins.values():
             join.dialer.start(loop)
 
     async def stop(self) -> None:
-        """Dial no more; returns when nothing runs."""
+        """Stop dialing and wait for the tasks to end."""
         joins, self._joins = self._joins, {}
         for join in joins.values():
             await join.dialer.stop()
 
     def set(self, addresses: Collection[str]) -> None:
-        """Dial these (HOST:PORT), and no others."""
+        """Replace the addresses (HOST:PORT) to dial."""
         for address in [address for address in self._joins if address not in addresses]:
             self._joins.pop(address).dialer.cancel()
         for address in addresses:
@@ -73,12 +73,12 @@ class Joins:
                     join.dialer.start(self._loop)
 
     def lost(self) -> None:
-        """A connection ended: look again."""
+        """Make each dialer check again whether its node is connected."""
         for join in self._joins.values():
             join.dialer.lost()
 
     def status(self) -> tuple[LinkStatus, ...]:
-        """What became of each address whose node is not connected."""
+        """Return the status of each address whose node is not connected."""
         return tuple(
             LinkStatus(
                 name=ANY_NAME,
@@ -95,7 +95,8 @@ class Joins:
 
     def _join(self, address: str) -> _Join:
         def connection(_: str) -> Connection:
-            # By its name once that is known: only then do two that dial each other agree on one connection.
+            # Dial by name once it is known. Two nodes that dial each other need the names to agree
+            # on one connection.
             join.name = join.answered
             join.link = self._new_connection(join.name)
             return join.link
@@ -106,7 +107,7 @@ class Joins:
         def failed(_: str, ended: Ended) -> None:
             if ended.is_ordinary:
                 return
-            join.name = ANY_NAME  # another one may be there now
+            join.name = ANY_NAME  # A different node may have the address now.
             if self._knows_cluster():
                 return
             join.trouble = ended

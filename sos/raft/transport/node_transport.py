@@ -1,27 +1,15 @@
-"""Authenticated connections between cores; ``NodeTransport`` is the engine's ``Links``.
+"""``NodeTransport``: accepts, dials and maintains the authenticated connections between nodes.
 
-    transport = NodeTransport(identity=LocalIdentity(node=..., boot=..., cluster_id=None | 16 bytes, epoch=0),
-                              key=..., listener=<bound, listening socket>, clock=..., ids=...,
-                              boots=PeerBoots.load(disk, DATA))
-    transport.set_raft_handler(handler)   .on_connected(peer) .on_disconnected(peer) .on_frame(peer, frame)
-    transport.set_formation_handler(h)    .on_connected(claim) .on_disconnected(peer) .on_message(peer, payload)
-    await transport.start()  ...  await transport.close()
-    transport.set_peers({"n2": "10.0.0.2:9300"})   whom to dial, by name; call it again on any change; a test
-                                                   that moves a link through a proxy passes the proxy's address
-    transport.set_joins(["10.0.0.1:9300"])         whom to dial, whatever its name, until a member is connected
-    transport.set_membership(members=..., removed=...)   incarnations: a member keeps its name, a removed one is refused
-    transport.set_identity(identity)      formation is done: every connection is made anew under the cluster's id
-    transport.send(peer, frame) -> bool   False: not connected, or the peer does not read; nothing was queued
-    transport.connected() ; transport.status() -> tuple[LinkStatus, ...] ; transport.refused_frames
+Handlers run in the loop's thread. ``on_frame`` is called only between ``on_connected`` and
+``on_disconnected`` for that peer. If it raises MessageRefused, the connection is closed. Any other
+exception reaches the loop's exception handler, which stops the process.
 
-Handlers are called in the loop's thread, ``on_frame`` only between ``on_connected`` and ``on_disconnected`` of
-that peer. ``on_frame`` may raise MessageRefused: the connection is closed. Anything else it raises reaches the
-loop's exception handler (the core's, which stops the process).
+Both sides dial, and each attempt has a higher number than any earlier one between the two nodes. An
+open connection is replaced by one with a higher number from the same process, or by one from a
+restarted peer once the old connection is silent. Frames that still arrive on the old connection are
+dropped. If both sides dial at once, the connection from the higher name wins.
 
-Both sides dial. Each attempt to a peer has a number, higher than any that peer or we have used; an open
-connection is replaced only by one with a higher number from the same process, or when it is silent by a peer that restarted; what the old one still
-delivers is dropped. When both dial at once, the connection of the higher name stands. Source: pysyncobj.md,
-point 5; protocols.md 1.
+``ConnectionTable`` tracks the connections, and ``IdentityPolicy`` decides which peers to accept.
 """
 
 from __future__ import annotations
@@ -75,8 +63,11 @@ _TICK_S: Final = PEER_PING_S / 2
 _STARTS_REFUSED: Final = 1 << 20  # of a peer that forgot what it had: more than any disk will see
 _OUTLIVED: Final = frozenset({RefusalCode.OLD_BOOT, RefusalCode.REMOVED})
 
-_STRANGERS_SHARE: Final = 8  # of the core's descriptors: a vote needs one, too
-_ACCEPTS_PER_TURN: Final = 4  # each has its descriptor before another one gives way
+# Unauthenticated connections may use one eighth of the process's file descriptors. Saving a vote
+# needs one too.
+_STRANGERS_SHARE: Final = 8
+# Kept small, because each accepted socket holds a descriptor before another one is evicted.
+_ACCEPTS_PER_TURN: Final = 4
 
 
 def _host_of(connection: Connection) -> str:
@@ -84,7 +75,9 @@ def _host_of(connection: Connection) -> str:
 
 
 class NodeTransport:
-    """All connections of one core. Everything happens in the loop's thread."""
+    """The node's connections to its peers. It implements ``Links`` and runs in the loop's
+    thread.
+    """
 
     def __init__(
         self,
@@ -98,10 +91,13 @@ class NodeTransport:
         settings: TransportSettings | None = None,
         left_behind: Callable[[int, NodeId], None] | None = None,
     ) -> None:
-        """``left_behind``: told the epoch in which others go on without this node, and by whom (protocols.md 1.4)."""
+        """``left_behind(epoch, peer)`` is called when a peer shows that a recovery excluded this
+        node.
+        """
         self.identity = identity
-        self.refused_frames = 0  # wrong MAC, replayed, too long, not of the schema
-        self.refused_connections = 0  # either side refused, or there was no proof of the key
+        self.refused_frames = 0  # Counts frames that were forged, replayed, too long or malformed.
+        # Counts incoming connections that either side refused or that did not prove the key.
+        self.refused_connections = 0
         # A node of a cluster that dialed this one, let in or not.
         self.sought_by: Claim | None = None
         # Names that go on talking to another process with this identity.
@@ -139,32 +135,32 @@ class NodeTransport:
             ids=ids,
             seldom=self._seldom,
         )
-        self._troubles: dict[str, Ended] = {}  # why a name is not connected
+        self._troubles: dict[str, Ended] = {}  # The reason why each name is not connected.
         self._timer: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    # --- for the core --------------------------------------------------------------------------------
+    # --- calls from the owner ---------------------------------------------------------------------
     def set_raft_handler(self, handler: RaftHandler) -> None:
-        """From now on, and for peers that are already connected."""
+        """Set the handler, and report the peers that are already connected to it."""
         self._raft = handler
         for peer, connection in tuple(self._links.items()):
             if connection.joint:
                 handler.on_connected(peer)
 
     def set_formation_handler(self, handler: FormationHandler) -> None:
-        """From now on, and for peers that are already connected."""
+        """Set the handler, and report the peers that are already connected to it."""
         self._formation = handler
         self.greet_unformed()
 
     def greet_unformed(self) -> None:
-        """Tell the formation's handler of its peers as if they connected now: it has more to say than when they did."""
+        """Report the formation handler's peers to it again, so that it sends them its new state."""
         for connection in tuple(self._links.values()):
             if self._formation is not None and not connection.joint and connection.peer is not None:
                 self._formation.on_connected(connection.peer)
 
     async def start(self) -> None:
-        """Accept and dial."""
+        """Start accepting and dialing."""
         loop = self._loop = asyncio.get_running_loop()
         self._listener.start(loop)
         self._tick_due = loop.time() + _TICK_S
@@ -174,7 +170,7 @@ class NodeTransport:
         self._joins.start(loop)
 
     async def close(self) -> None:
-        """End every connection and task; the listening socket stays its owner's."""
+        """Close every connection and stop every task. The owner closes the listening socket."""
         dialers, self._dialers = self._dialers, {}
         for dialer in dialers.values():
             await dialer.stop()
@@ -185,10 +181,10 @@ class NodeTransport:
         for connection in (*self._links.values(), *self._pending):
             connection.close(Ended("this node stops"))
         self._loop = None
-        await asyncio.sleep(0)  # sockets are closed in the loop's next turn
+        await asyncio.sleep(0)  # The sockets are closed in the next loop iteration.
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
-        """Dial these names at these addresses (HOST:PORT), and no others; open connections stay."""
+        """Replace the peers to dial, given as name to HOST:PORT. Open connections stay open."""
         wanted = {
             name: address for name, address in addresses.items() if name != self.identity.name
         }
@@ -199,7 +195,8 @@ class NodeTransport:
                 dialer.cancel()
         for name, address in wanted.items():
             if name not in self._dialers:
-                self._troubles.pop(name, None)  # they may be those of an earlier node of this name
+                # The recorded reason may concern an earlier node with this name.
+                self._troubles.pop(name, None)
                 dialer = Dialer(
                     name=name,
                     address=address,
@@ -214,17 +211,19 @@ class NodeTransport:
                     dialer.start(self._loop)
 
     def set_joins(self, addresses: Collection[str]) -> None:
-        """Dial these (HOST:PORT) while no member is connected: nodes of the cluster, their names unknown."""
+        """Set the join addresses (HOST:PORT), which are dialed while no member is connected."""
         self._joins.set(addresses)
 
     def _knows_cluster(self) -> bool:
-        """Whether a member is connected. Another node of the cluster may be damaged, or wait to be admitted itself."""
+        """Whether a member is connected. A non-member may be corrupt or waiting to be added
+        itself.
+        """
         return not self._members.isdisjoint(self._links)
 
     def set_membership(self, *, members: Collection[NodeId], removed: Collection[NodeId]) -> None:
-        """The incarnations in force, and those that a committed list removed: their connections end."""
+        """Set the current members and the removed incarnations, whose connections are closed."""
         if self._members != frozenset(members):
-            self._joins.lost()  # who is connected may be no member any more
+            self._joins.lost()  # A connected peer may no longer be a member.
         self._members = frozenset(members)
         self._removed = frozenset(removed)
         for peer in self._removed & self._links.keys():
@@ -232,7 +231,7 @@ class NodeTransport:
             self._links[peer].close(Ended(refusal.text, refusal=refusal.code))
 
     def refuse_older(self, peer: NodeId) -> None:
-        """``peer`` lacks what it had: no start from that disk is let in any more, also after one of this node."""
+        """Permanently refuse the current disk of ``peer``, which has lost acknowledged entries."""
         link = self._links.get(peer)
         if link is not None and link.peer is not None:
             self._boots.saw(peer, link.peer.boot + _STARTS_REFUSED)
@@ -240,42 +239,47 @@ class NodeTransport:
             link.close(Ended(refusal.text, refusal=refusal.code))
 
     def forget_starts(self) -> None:
-        """This node becomes a member: what it heard of the others before may be of another time."""
+        """Keep only the boot numbers of connected peers, because this node is becoming a member.
+
+        The numbers that it recorded as a non-member may predate a recovery.
+        """
         claims = self.claims()
         self._boots.begin_anew({claim.node: claim.boot for claim in claims})
 
     def set_identity(self, identity: LocalIdentity) -> None:
-        """This node formed, or its epoch rose: end all connections and shake hands anew."""
+        """Adopt a new cluster id or epoch, and close all connections to repeat their handshakes."""
         assert identity.name == self.identity.name
         self.identity = identity
         for connection in (*self._links.values(), *self._pending):
             connection.close(Ended("this node formed", by_design=True))
 
     def send(self, peer: NodeId, frame: bytes, /) -> bool:
-        """Queue a Raft frame to a peer of the same cluster; False: it certainly will not go."""
+        """Queue a Raft frame for a peer in the same cluster. False means that it will not be
+        sent.
+        """
         connection = self._links.get(peer)
         return connection is not None and connection.send(CHANNEL_RAFT, frame)
 
     def flush(self) -> None:
-        """Write what is queued; otherwise it leaves at the end of this turn of the loop."""
+        """Write the queued frames now instead of at the end of this loop iteration."""
         for connection in self._links.values():
             connection.flush()
 
     def send_formation(self, peer: NodeId, payload: bytes) -> bool:
-        """Queue a message of the formation."""
+        """Queue a formation message."""
         connection = self._links.get(peer)
         return connection is not None and connection.send(CHANNEL_FORMATION, payload)
 
     def connected(self) -> tuple[NodeId, ...]:
-        """Peers of the same cluster with an open connection."""
+        """Return the connected peers that are in the same cluster."""
         return tuple(peer for peer, link in self._links.items() if link.joint)
 
     def claims(self) -> tuple[Claim, ...]:
-        """What every connected peer, of whatever kind, said of itself."""
+        """Return the claims of all connected peers, formed or not."""
         return tuple(link.peer for link in self._links.values() if link.peer is not None)
 
     async def who_answers(self, addresses: Resolved) -> str | None:
-        """As ``asking.who_answers``; no connection of this node is touched."""
+        """Run ``identity_probe.who_answers``, which does not affect the open connections."""
         new_connection = partial(self._connection_of, wanted=identity_probe.NOBODY)
         return await identity_probe.who_answers(
             addresses, self._claim(0, identity_probe.NOBODY), new_connection
@@ -284,9 +288,11 @@ class NodeTransport:
     def status(
         self, clock_ms: Callable[[NodeId], int | None] = lambda _: None
     ) -> tuple[LinkStatus, ...]:
-        """Every name that is dialed, and the addresses to join, without a name, while no member is connected.
+        """Return the status of each dialed peer, and of the join addresses if no member is
+        connected.
 
-        ``clock_ms``: what a peer's clock shows now, where that is known better than from its handshake.
+        ``clock_ms`` returns a peer's current wall clock if a better estimate than the handshake's
+        exists.
         """
         named = tuple(self._status_of(name, clock_ms) for name in self._dialers)
         return named if self._knows_cluster() else (*named, *self._joins.status())
@@ -315,10 +321,10 @@ class NodeTransport:
         )
 
     def _clock_base_ms(self) -> float:
-        """Changes only when somebody sets this machine's wall clock."""
+        """The wall clock minus the monotonic clock. It changes only when the wall clock is set."""
         return self._clock.wall_ms() - self._clock.monotonic() * 1000
 
-    # --- Switchboard: called by connections -------------------------------------------------------------
+    # --- calls from connections -------------------------------------------------------------------
     def own_claim(self, connection: Connection) -> Claim | None:
         number, wanted = connection.number, ""
         if connection.wanted is not None:
@@ -368,7 +374,8 @@ class NodeTransport:
             if self.identity.name > claim.name:
                 return Refusal(code=RefusalCode.CROSSING_CONNECTION)
             own_dial.close(Ended("the other side dialed at the same time", by_design=True))
-        self._boots.saw(claim.node, claim.boot)  # durable before this side agrees
+        # The boot number is durable before this side accepts.
+        self._boots.saw(claim.node, claim.boot)
         return None
 
     def take_refusal(self, refusal: Refusal) -> Ended:
@@ -387,7 +394,9 @@ class NodeTransport:
         return Ended(told.told_text, refusal=told.code, by_peer=not is_twin, detail=told.detail)
 
     def is_left_behind(self, epoch: int, by: NodeId) -> bool:
-        """Whether ``by``, who proved the cluster's key, goes on in ``epoch`` without this node."""
+        """Whether peer ``by``, in ``epoch``, proves that the cluster recovered without this
+        node.
+        """
         return epochs.leaves_behind(epoch, by, own=self.identity.epoch, members=self._members)
 
     def _look_at_epoch(self, refusal: Refusal, by: NodeId) -> None:
@@ -507,7 +516,7 @@ class NodeTransport:
         return name in self._answered or self._link_to(name) is not None
 
     def _forget(self, connection: Connection) -> None:
-        """It does not wait for its opening any more."""
+        """Remove a connection from the handshakes in progress."""
         self._pending.pop(connection, None)
         if connection.wanted is not None:
             if self._claimed.get(connection.wanted) is connection:
@@ -518,12 +527,12 @@ class NodeTransport:
                 self._look_again(connection.peer.name)
 
     def _look_again(self, name: str) -> None:
-        """Whoever dials may have waited because ``name`` was connected."""
+        """Wake the dialers that may have paused because ``name`` was connected."""
         if name in self._dialers:
             self._dialers[name].lost()
         self._joins.lost()
 
-    # --- accepting and dialing --------------------------------------------------------------------------
+    # --- accepting and dialing --------------------------------------------------------------------
     def _new_connection(self, wanted: str | None) -> Connection:
         connection = self._connection_of(self, wanted)
         self._pending[connection] = None
@@ -552,7 +561,7 @@ class NodeTransport:
         return self._new_connection(None)
 
     def _make_room(self) -> None:
-        """For one more connection without a proof of the key."""
+        """Evict unauthenticated connections until a slot is free."""
         accepted = [one for one in self._pending if one.wanted is None and one.peer is None]
         most = places(self._settings.unauthenticated_max, share=_STRANGERS_SHARE) - 1
         for connection in giving_way(accepted, _host_of, most=most):
@@ -573,13 +582,17 @@ class NodeTransport:
         )
 
     def _has_other_key(self, name: str) -> bool:
-        """While forming: such a node ends at once, and that it is gone now is not what a person must know."""
+        """Whether this unformed node last failed to reach ``name`` because of its cluster key.
+
+        Such a peer exits at once, and the key mismatch is more useful to report than the later
+        failures.
+        """
         trouble = self._troubles.get(name)
         is_forming = self.identity.cluster_id is None
         return is_forming and trouble is not None and trouble.refusal is RefusalCode.OTHER_KEY
 
     def _note_refused(self, connection: Connection, ended: Ended) -> None:
-        """Somebody dialed here and was not let in, or did not let us."""
+        """Record an incoming connection that either side refused."""
         if ended.refusal is None or ended.is_ordinary:
             return
         claim = connection.peer
@@ -589,9 +602,11 @@ class NodeTransport:
         if claim is not None and self._link_to(claim.name) is None:
             self._troubles[claim.name] = ended
         if ended.refusal is RefusalCode.OTHER_KEY and self.identity.cluster_id is None:
-            # who that is nobody can tell from here: a dialed name says it itself, if it is still there
+            # The peer's name is unknown. Dial every peer now, to identify it before it exits.
             for name, dialer in self._dialers.items():
-                if not self._has_other_key(name):  # else two of them would dial each other for ever
+                # Skip known mismatches, or the two nodes would trigger each other's dialers
+                # forever.
+                if not self._has_other_key(name):
                     dialer.lost()
         self.refused_connections += 1
         self._seldom.warning(
@@ -603,9 +618,9 @@ class NodeTransport:
             why=ended.text,
         )
 
-    # --- time -------------------------------------------------------------------------------------------
+    # --- timer ------------------------------------------------------------------------------------
     def _tick(self) -> None:
-        """Ping, drop the dead, and end what did not prove the key in time."""
+        """Send pings, and close silent connections and handshakes that have timed out."""
         loop = self._loop
         if loop is None:
             return
@@ -613,7 +628,7 @@ class NodeTransport:
         late = now - self._tick_due > self._settings.ping_s
         for connection in tuple(self._links.values()):
             if late:
-                # This process stood still: what its peers sent meanwhile is not read yet.
+                # This process was stalled, so it has not yet read what its peers sent meanwhile.
                 connection.excused_at = now
             elif now - max(connection.heard_at, connection.excused_at) > self._settings.dead_s:
                 connection.close(Ended(f"silent for {self._settings.dead_s:g} s"))
