@@ -1,22 +1,12 @@
-"""The unix socket between a gateway and the core of its own node.
+"""The link: the Unix socket between a gateway process and the core process of the same node.
 
-Owns the frames, the batching and the resends of one request id. Promises: ``propose`` answers only
-with the stored result of its own request id, ``Unavailable`` (certainly not applied) or
-``OutcomeUnknown``; ``barrier`` answers only from a round that began after the call. Refuses to know
-Raft and what a command means.
+The gateway sends proposals, read barriers and replica reports. The core sends results, the node's
+state and jobs. ``propose`` ends with the stored result of its own request id, ``Unavailable`` (not
+applied) or ``OutcomeUnknown``. ``barrier`` is answered only by a round that started after the call.
+The package knows neither Raft nor the meaning of commands.
 
-Gateway side:
-    link = CoreLink(address=LinkAddress("DATA"), gateway=0, token=inheritance.link_token, clock=SystemClock(), ids=SystemIds())
-    link.start(); await link.wait_formed(); ...; await link.close()
-    await link.propose(command, deadline_s=10.0) -> Result       raises Unavailable, OutcomeUnknown
-    await link.barrier() -> Barrier(generation, index)           raises Unavailable
-    await link.report_holders(gained, lost)                      raises Unavailable
-    link.report_damage("table objects, key ...")                 the core stops as for an I/O error
-    link.restore_row(row_key, original)                          the core puts back a rotten small body
-    link.state -> NodeState (newest the core pushed)             link.on_state(callback)
-    link.on_job(handler)                                         async handler(Job, JobProgress) -> dict
-    link.on_metrics(callable -> list of plain samples)           answered when the core is scraped
-Core side: ``LinkServer(address=..., token=..., handler=LinkHandler)``; see ``server.py``.
+Read ``client`` (the gateway's end) first, then ``pending`` (its retry rules), ``server`` (the
+core's end) and ``protocol`` (the frames).
 """
 
 from __future__ import annotations

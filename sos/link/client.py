@@ -1,4 +1,4 @@
-"""The gateway's end of the link: proposals, barriers, holder reports, jobs, the core's state."""
+"""The gateway's end of the link: proposals, barriers, replica reports, jobs and node state."""
 
 from __future__ import annotations
 
@@ -29,19 +29,23 @@ from sos.link.protocol import (
 )
 from sos.net.sockets import adopt
 
-_END_JOBS_S: Final = 1.0  # one may wait for a disk
-_RECONNECT_S: Final = 0.05  # a restarted core listens within a second; a connect costs 50 us
-_SWEEP_S: Final = 0.05  # deadlines are seconds: one timer for all is cheaper than one each
-_ALIVE_S: Final = 0.9  # the core looks once a second
-_RETRY_S: Final = 0.025  # after "no leader": an election takes half a second at least
-# Who gets a barrier in time has the members' reports a second later: they leave, and are passed on, twice a second.
-_TOLD_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
+_END_JOBS_S: Final = 1.0  # How long to wait for cancelled jobs, which may be blocked on a disk.
+# A restarted core listens within a second, and an attempt to connect costs about 50 us.
+_RECONNECT_S: Final = 0.05
+# Deadlines are seconds long, so one shared timer is cheaper than one per request.
+_SWEEP_S: Final = 0.05
+_HEARTBEAT_S: Final = 0.9  # The heartbeat interval. The core checks once a second.
+# The delay before retrying when there is no leader. An election takes at least half a second.
+_RETRY_S: Final = 0.025
+# A node that can pass a barrier has the members' reports one second later, because reports are
+# sent, and passed to the gateways, twice a second.
+_DOMAINS_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
 
 JobHandler = Callable[[Job, "JobProgress"], Awaitable[dict[str, Any]]]
 
 
 class JobProgress:
-    """Handed to a job's handler: ``report`` sends plain values to the core."""
+    """Lets a job's handler report its progress to the core."""
 
     __slots__ = ("_job_id", "_link")
 
@@ -50,21 +54,22 @@ class JobProgress:
         self._job_id = job_id
 
     def report(self, values: dict[str, Any]) -> None:
-        """Tell the core how far the job is; lost when the link is down, the next one replaces it."""
+        """Send the job's progress as plain values. The report is dropped if the link is down."""
         self._link.send_frame(encode_frame(Kind.JOB_PROGRESS, self._job_id, values))
 
 
 class CoreLink:
-    """One gateway's connection to its own core; reconnects for ever, resends by request id.
+    """A gateway's connection to its core. It reconnects indefinitely and resends by request id.
 
-    All methods belong to the loop that called ``start``.
+    All methods must be called on the loop that called ``start``.
     """
 
     def __init__(
         self, *, address: Address, gateway: int, token: str, clock: Clock, ids: IdSource
     ) -> None:
         self.state = NodeState()
-        self.is_disk_hung: Callable[[], bool] = lambda: False  # told with every sign of life
+        # The result is sent with every heartbeat.
+        self.is_disk_hung: Callable[[], bool] = lambda: False
         self._address = address
         self._hello = encode_frame(Kind.HELLO, VERSION, gateway, token)
         self._clock = clock
@@ -77,7 +82,7 @@ class CoreLink:
         self._metrics: Callable[[], list[Any]] | None = None
         self._state_callbacks: list[Callable[[NodeState], None]] = []
         self._formed = asyncio.Event()
-        self._told_domains = asyncio.Event()
+        self._has_domains = asyncio.Event()
         self._other_domains: tuple[str, ...] = ()
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
@@ -85,10 +90,10 @@ class CoreLink:
         self._applied_index = 0
         self._is_serving = False
         self._are_jobs_over = False
-        self._alive_at_s = 0.0
+        self._heartbeat_at_s = 0.0
         self._runner: asyncio.Task[None] | None = None
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
     def start(self) -> None:
         """Connect in the background and stay connected."""
         self._loop = asyncio.get_running_loop()
@@ -96,7 +101,7 @@ class CoreLink:
         self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
 
     async def close(self) -> None:
-        """Disconnect; whatever waits ends as unavailable or unknown."""
+        """Disconnect. Pending requests fail with ``Unavailable`` or ``OutcomeUnknown``."""
         if self._runner is not None:
             self._sweeper.cancel()
             self._runner.cancel()
@@ -110,7 +115,10 @@ class CoreLink:
         self._address.close()
 
     async def end_jobs(self) -> None:
-        """Before what they work on is closed. None is answered or begun any more: the core learns it when the link ends."""
+        """Cancel all jobs and accept no more, before the stores that they use are closed.
+
+        The jobs are not answered. The core learns of their end when the link closes.
+        """
         self._are_jobs_over = True
         for job in self._jobs.values():
             job.cancel()
@@ -118,7 +126,7 @@ class CoreLink:
             await asyncio.wait(self._jobs.values(), timeout=_END_JOBS_S)
 
     async def wait_formed(self) -> NodeState:
-        """The state, once the node belongs to a formed cluster; no deadline: formation may take days."""
+        """Return the state once the node belongs to a cluster. Formation has no deadline."""
         await self._formed.wait()
         return self.state
 
@@ -128,15 +136,15 @@ class CoreLink:
 
     @property
     def applied_index(self) -> int:
-        """The newest applied index of this node's core that this gateway heard of."""
+        """The highest applied index that the core has reported to this gateway."""
         return self._applied_index
 
-    # --- what a gateway asks ----------------------------------------------------------------------
+    # --- requests to the core ---------------------------------------------------------------------
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
-        """The stored result of ``command``, proposed under one request id however often it is sent.
+        """Propose ``command`` and return its stored result. Every resend uses the same request id.
 
-        Raises: Unavailable: certainly not applied. OutcomeUnknown: perhaps applied, now or later
-        (also when the catalog answers that it forgot: protocols.md 5.2).
+        Raises: Unavailable if the command was not applied. OutcomeUnknown if it may be applied, now
+        or later, or if the request is too old for the catalog to remember.
         """
         if self._operations.is_full:
             raise QueueFull("too many operations wait for the core")
@@ -149,29 +157,34 @@ class CoreLink:
         return result
 
     async def barrier(self) -> Barrier:
-        """What a read that began before this call must at least see. Raises: Unavailable."""
+        """Return a catalog position that covers all writes acknowledged so far. Raises:
+        Unavailable.
+        """
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
 
     async def other_domains(self) -> tuple[str, ...]:
-        """Those that only other members serve; after a start it waits until they have told. Raises: NoMajority."""
-        if not self._told_domains.is_set():
+        """Return the S3 domains that only other members serve.
+
+        After a start, this waits for the members' reports. Raises: NoMajority.
+        """
+        if not self._has_domains.is_set():
             try:
-                async with asyncio.timeout(_TOLD_S_MAX):
-                    await self._told_domains.wait()
+                async with asyncio.timeout(_DOMAINS_S_MAX):
+                    await self._has_domains.wait()
             except TimeoutError as error:
-                raise NoMajority("too few members were heard since the start") from error
+                raise NoMajority("too few members have reported since this node started") from error
         return self._other_domains
 
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
-        """This node gained or lost copies; when it returns, the catalog knows.
+        """Report the replicas that this node gained or lost, and wait until that is committed.
 
-        Not resent: a late report could undo a newer one, and the full comparison is the truth.
-        Raises: Unavailable.
+        The report is never resent, because a late report could undo a newer one. The full inventory
+        comparison corrects any loss. Raises: Unavailable.
         """
         if self._transport is None:
             raise Unavailable("the core is not connected")
         self._report_count += 1
-        report = self._report_count  # others report meanwhile
+        report = self._report_count  # Other reports change the counter while this one waits.
         answer: asyncio.Future[None] = self._loop.create_future()
         self._reports[report] = answer
         frame = encode_frame(Kind.HOLDERS, report, list(gained), list(lost))
@@ -180,20 +193,22 @@ class CoreLink:
             async with asyncio.timeout(COMMIT_S_MAX):
                 await answer
         except TimeoutError as error:
-            raise Unavailable("the report of holders was not confirmed") from error
+            raise Unavailable("the replica report was not confirmed") from error
         finally:
             self._reports.pop(report, None)
 
     def report_damage(self, text: str) -> None:
-        """The catalog failed a checksum here: the core stops as for an I/O error (design, 11)."""
+        """Report a catalog checksum failure. The core then stops, as it does for an I/O error."""
         self.send_frame(encode_frame(Kind.DAMAGE, text[:1000]))
 
     def restore_row(self, row_key: bytes, original: bytes) -> None:
-        """Have the core put back a rotten row; it has done so, if it can, before it passes a later barrier."""
+        """Ask the core to restore a corrupt row. The core tries that before it passes a later
+        barrier.
+        """
         self.send_frame(encode_frame(Kind.RESTORE, row_key, original))
 
     def set_serving(self) -> None:
-        """This gateway answers S3 requests from now on: without one the node is not ready."""
+        """Report that this gateway serves S3 requests. The node is ready once any gateway does."""
         self._is_serving = True
         self.send_frame(encode_frame(Kind.SERVING))
 
@@ -202,16 +217,18 @@ class CoreLink:
         self._state_callbacks.append(callback)
 
     def on_job(self, handler: JobHandler) -> None:
-        """Run ``handler`` for the core's jobs; only gateway 0 gets any, and none before this call."""
+        """Run ``handler`` for the core's jobs. Only gateway 0 gets jobs, and only after this
+        call.
+        """
         self._job_handler = handler
         self.send_frame(encode_frame(Kind.TAKES_JOBS))
 
     def on_metrics(self, collect: Callable[[], list[Any]]) -> None:
-        """Answer the core's scrapes with ``collect()``: plain values."""
+        """Answer the core's metrics scrapes with the plain values that ``collect()`` returns."""
         self._metrics = collect
 
     def send_frame(self, frame: bytes) -> None:
-        """Send now, or drop when not connected."""
+        """Send a frame now, or drop it if the link is down."""
         if self._transport is not None:
             self._transport.write(frame)
 
@@ -222,7 +239,7 @@ class CoreLink:
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Everything that this turn of the loop gathered leaves in as few frames as fit."""
+        """Send the requests from this loop iteration in as few frames as possible."""
         self._is_flush_due = False
         if self._transport is None or self._is_paused:
             return
@@ -234,9 +251,10 @@ class CoreLink:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
     def _sweep(self) -> None:
-        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
-        if (now_s := self._loop.time()) >= self._alive_at_s:
-            self._alive_at_s = now_s + _ALIVE_S
+        # Reschedule first, so that a failure below does not stop the timer.
+        self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
+        if (now_s := self._loop.time()) >= self._heartbeat_at_s:
+            self._heartbeat_at_s = now_s + _HEARTBEAT_S
             self.send_frame(encode_frame(Kind.ALIVE, self.is_disk_hung()))
         self._operations.expire()
         self._rounds.expire(
@@ -249,13 +267,13 @@ class CoreLink:
     async def _run(self) -> None:
         while True:
             lost: asyncio.Future[None] = self._loop.create_future()
-            with suppress(OSError):  # no core listens now
+            with suppress(OSError):  # The core is not listening yet.
                 await adopt(self._address.connect(), _ClientProtocol(self, lost))
                 await lost
             await asyncio.sleep(_RECONNECT_S)
 
     def connected(self, transport: asyncio.Transport) -> None:
-        """Called by the protocol."""
+        """Greet the core on a new connection and send the pending requests."""
         self._transport = transport
         self._is_paused = False
         transport.write(self._hello)
@@ -266,24 +284,24 @@ class CoreLink:
         self._schedule_flush()
 
     def disconnected(self) -> None:
-        """Called by the protocol: what was sent and not answered is unknown, and is sent again."""
+        """Handle a lost connection. Unanswered proposals become unknown and are resent."""
         self._transport = None
         self._operations.connection_lost()
         self._rounds.connection_lost()
         for answer in self._reports.values():
             if not answer.done():
-                answer.set_exception(Unavailable("the core went away"))
+                answer.set_exception(Unavailable("the connection to the core was lost"))
         for job in self._jobs.values():
             job.cancel()
 
     def pause(self, is_paused: bool) -> None:
-        """Called by the protocol: the core reads more slowly than we write."""
+        """Pause or resume sending, because the core reads more slowly than this gateway writes."""
         self._is_paused = is_paused
         if not is_paused:
             self._schedule_flush()
 
     def received(self, fields: list[Any]) -> None:
-        """One frame from the core. Raises: ProtocolError, IndexError, TypeError on nonsense."""
+        """Handle a frame. Raises: ProtocolError, IndexError or TypeError if it is malformed."""
         kind = fields[0]
         if kind == Kind.RESULTS:
             self._applied_index = max(self._applied_index, fields[1])
@@ -310,7 +328,7 @@ class CoreLink:
                 if fields[2]:
                     answer.set_result(None)
                 else:
-                    answer.set_exception(Unavailable("the report of holders was not committed"))
+                    answer.set_exception(Unavailable("the replica report was not committed"))
         elif kind == Kind.JOB:
             self._start_job(Job(job_id=fields[1], kind=fields[2], arguments=fields[3]))
         elif kind == Kind.METRICS_REQUEST:
@@ -326,7 +344,7 @@ class CoreLink:
             self._formed.set()
         if state.other_domains is not None:
             self._other_domains = state.other_domains
-            self._told_domains.set()
+            self._has_domains.set()
         for callback in self._state_callbacks:
             callback(state)
 
@@ -344,7 +362,7 @@ class CoreLink:
         task.add_done_callback(lambda task: self._job_ended(job.job_id, task))
 
     def _job_ended(self, job_id: int, task: asyncio.Task[None]) -> None:
-        """A cancelled one is answered for here: it may never have begun."""
+        """Report a cancellation from here, because a cancelled task may never have started."""
         self._jobs.pop(job_id, None)
         if task.cancelled() and not self._are_jobs_over:
             self.send_frame(encode_frame(Kind.JOB_DONE, job_id, False, {"error": "cancelled"}))
@@ -361,7 +379,7 @@ class CoreLink:
 
 
 class _ClientProtocol(asyncio.Protocol):
-    """Bytes to frames; a frame that does not parse ends the connection."""
+    """Splits the byte stream into frames. A malformed frame closes the connection."""
 
     def __init__(self, link: CoreLink, lost: asyncio.Future[None]) -> None:
         self._link = link
@@ -369,7 +387,8 @@ class _ClientProtocol(asyncio.Protocol):
         self._buffer = FrameBuffer()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport = cast(asyncio.Transport, transport)  # uvloop's is none of its subclasses
+        # uvloop's transports are not subclasses of asyncio's.
+        transport = cast(asyncio.Transport, transport)
         self._transport = transport
         self._link.connected(transport)
 

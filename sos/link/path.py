@@ -1,4 +1,4 @@
-"""The address of the link socket, for a data directory of any length."""
+"""The address of the link socket, which works for a data directory path of any length."""
 
 from __future__ import annotations
 
@@ -16,18 +16,20 @@ class Address(Protocol):
     def listen(self) -> socket.socket: ...
 
     def connect(self) -> socket.socket:
-        """A connected socket. Raises: OSError when no core listens (now)."""
+        """Return a connected socket. Raises: OSError if no core is listening."""
         ...
 
     def remove(self) -> None:
-        """Nobody listens here any more."""
+        """Remove the address after the listener has closed."""
         ...
 
     def close(self) -> None: ...
 
 
 class LinkAddress:
-    """DATA/link.sock, reached through an open descriptor of DATA: AF_UNIX paths end at 107 bytes."""
+    """DATA/link.sock, reached through a descriptor of DATA because AF_UNIX allows only 107
+    bytes.
+    """
 
     def __init__(self, directory: str) -> None:
         self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -37,7 +39,7 @@ class LinkAddress:
         return f"/proc/self/fd/{self._descriptor}/{SOCKET_NAME}"
 
     def listen(self) -> socket.socket:
-        """A listening socket, 0600; a socket file that a dead core left is replaced."""
+        """Return a listening socket with mode 0600, replacing the socket file of a dead core."""
         if os.path.lexists(self._path):
             os.unlink(self._path)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -51,7 +53,7 @@ class LinkAddress:
         return listener
 
     def connect(self) -> socket.socket:
-        """A connected socket. Raises: OSError when no core listens (now)."""
+        """Return a connected socket. Raises: OSError if no core is listening."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             connection.setblocking(False)
@@ -62,12 +64,12 @@ class LinkAddress:
         return connection
 
     def remove(self) -> None:
-        """Take the socket file away: nobody listens any more. One that a dead core left stays for the next."""
+        """Remove the socket file. After a crash it remains until the next ``listen``."""
         with suppress(OSError):
             os.unlink(self._path)
 
     def close(self) -> None:
-        """Give the descriptor back."""
+        """Close the directory's descriptor."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1

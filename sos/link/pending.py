@@ -1,7 +1,7 @@
-"""What waits in a gateway for its core: operations by request id, and barrier rounds.
+"""A gateway's pending proposals and read barriers, with their retry rules and no I/O.
 
-Knows no sockets. The rules are design.md 5 and protocols.md 5: once one attempt was unknown, only a
-stored result or the deadline ends an operation; a barrier counts only if its round began after the call.
+Once an attempt to propose has had an unknown outcome, only the stored result or the deadline ends
+the operation. A barrier is answered only by a round that started after the call.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from sos.base.errors import (
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
 from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
-# Without a leader this long: 503 (design, section 12).
+# After this long without a leader, the client gets 503.
 _LEADERLESS_S_MAX: Final = READ_BARRIER_S_MAX
 
 
@@ -35,7 +35,7 @@ def _queue_error(payload: bytes) -> Unavailable:
 
 
 class _Operation:
-    """One proposal and what is known of its attempts."""
+    """One proposal and the state of its attempts."""
 
     __slots__ = (
         "command",
@@ -63,12 +63,12 @@ class _Operation:
         self.future = future
         self.deadline = now + deadline_s
         self.leaderless_deadline = now + min(deadline_s, _LEADERLESS_S_MAX)
-        self.is_flying = False  # sent on the present connection, not answered yet
+        self.is_in_flight = False  # Sent on the current connection and not answered yet.
         self.was_unknown = False
 
 
 class Operations:
-    """Operations of one gateway session, each under one request id until it is answered."""
+    """The pending proposals of one gateway process. Each keeps its request id across resends."""
 
     def __init__(self, *, clock: Clock, session: bytes) -> None:
         assert len(session) == 8
@@ -85,9 +85,10 @@ class Operations:
     def add(
         self, command: bytes, first_index: int, deadline_s: float, schedule: Callable[[], None]
     ) -> asyncio.Future[bytes]:
-        """The stored result, to be awaited, which raises: Unavailable, OutcomeUnknown.
+        """Queue a proposal, and return a future for its stored result.
 
-        A caller that is cancelled meanwhile leaves its operation in flight: it may take effect.
+        The future raises Unavailable or OutcomeUnknown. If the caller is cancelled, an operation in
+        flight may still take effect.
         """
         self._count += 1
         request_id = self._session + self._count.to_bytes(8, "big")
@@ -101,7 +102,8 @@ class Operations:
         return future
 
     def take_batches(self) -> list[list[tuple[bytes, int, bytes]]]:
-        """All that is to be sent, as (request id, first index, command); afterwards it counts as in flight.
+        """Mark the queued operations as in flight and return (request id, first index, command)
+        rows.
 
         A batch ends once it holds ``ENTRY_BYTES_TARGET`` bytes, so that it fits into one frame.
         """
@@ -112,10 +114,10 @@ class Operations:
         rows: list[tuple[bytes, int, bytes]] = []
         size = 0
         for operation in outbox:
-            if operation.future.done():  # expired or cancelled before it was sent (again)
+            if operation.future.done():  # It expired or was cancelled while it was queued.
                 self._waiting.pop(operation.request_id, None)
                 continue
-            operation.is_flying = True
+            operation.is_in_flight = True
             rows.append((operation.request_id, operation.first_index, operation.command))
             size += len(operation.command)
             if size >= ENTRY_BYTES_TARGET:
@@ -126,13 +128,15 @@ class Operations:
         return batches
 
     def answer(self, rows: Sequence[Sequence[Any]]) -> bool:
-        """Take the core's answers (request id, answer, payload); True when some are to be sent again."""
+        """Handle (request id, answer, payload) rows. Returns True if some operations must be
+        resent.
+        """
         is_retry_due = False
         for request_id, answer, payload in rows:
             operation = self._waiting.get(request_id)
             if operation is None:
                 continue
-            operation.is_flying = False
+            operation.is_in_flight = False
             if answer == Answer.RESULT:
                 self._end(operation, payload)
             elif operation.future.done():
@@ -148,20 +152,20 @@ class Operations:
         return is_retry_due
 
     def connection_lost(self) -> None:
-        """Whatever was in flight is unknown from now on, and goes out again first."""
-        flying = [operation for operation in self._waiting.values() if operation.is_flying]
-        for operation in flying:
-            operation.is_flying = False
+        """Mark the operations in flight as unknown, and queue them ahead of the others."""
+        in_flight = [operation for operation in self._waiting.values() if operation.is_in_flight]
+        for operation in in_flight:
+            operation.is_in_flight = False
             operation.was_unknown = True
-        self._outbox[:0] = flying
+        self._outbox[:0] = in_flight
 
     def expire(self) -> None:
-        """End what is over its deadline; a never-sent operation already when no leader shows up."""
+        """Fail the expired operations. One that no leader has accepted has a shorter deadline."""
         now = self._clock.monotonic()
         for operation in list(self._waiting.values()):
-            is_definite = not operation.was_unknown and not operation.is_flying
+            is_definite = not operation.was_unknown and not operation.is_in_flight
             if operation.future.cancelled():
-                if not operation.is_flying:
+                if not operation.is_in_flight:
                     self._end(operation, None)
             elif is_definite and now >= operation.leaderless_deadline:
                 self._end(operation, NoMajority("no leader took the operation in time"))
@@ -169,9 +173,9 @@ class Operations:
                 self._end(operation, OutcomeUnknown("no answer within the commit deadline"))
 
     def end_all(self) -> None:
-        """The link closes: nothing will be answered any more."""
+        """Fail all operations, because the link is closing."""
         for operation in list(self._waiting.values()):
-            is_unknown = operation.was_unknown or operation.is_flying
+            is_unknown = operation.was_unknown or operation.is_in_flight
             error = (
                 OutcomeUnknown("closing") if is_unknown else NodeUnavailable("it is shutting down")
             )
@@ -190,71 +194,71 @@ class Operations:
 
 
 class Rounds:
-    """Barrier waiters of one gateway: one round in flight, later callers share the next one."""
+    """A gateway's read barriers. One round is in flight, and later callers share the next."""
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
         self._next: list[tuple[float, asyncio.Future[Barrier]]] = []
-        self._flying: list[tuple[float, asyncio.Future[Barrier]]] = []
+        self._in_flight: list[tuple[float, asyncio.Future[Barrier]]] = []
         self._number = 0
-        self._is_flying = False
+        self._is_in_flight = False
 
     @property
     def has_waiters(self) -> bool:
         return bool(self._next)
 
     def join(self, deadline_s: float, schedule: Callable[[], None]) -> asyncio.Future[Barrier]:
-        """The answer of the next round to begin, to be awaited, which raises Unavailable at the deadline."""
+        """Return a future for the next round's result. It raises Unavailable at the deadline."""
         future: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()
         self._next.append((self._clock.monotonic() + deadline_s, future))
-        if not self._is_flying:
+        if not self._is_in_flight:
             schedule()
         return future
 
     def begin(self) -> int | None:
-        """The number of a round to send now, or None when none is due."""
-        if self._is_flying or not self._next:
+        """Return the number of the round to send now, or None if none is due."""
+        if self._is_in_flight or not self._next:
             return None
-        self._flying, self._next = self._next, []
-        self._is_flying = True
+        self._in_flight, self._next = self._next, []
+        self._is_in_flight = True
         self._number += 1
         return self._number
 
     def passed(self, number: int, barrier: Barrier) -> None:
-        """The round ``number`` succeeded: release its waiters."""
-        if number != self._number or not self._is_flying:
+        """Release the waiters of round ``number``, which succeeded."""
+        if number != self._number or not self._is_in_flight:
             return
-        self._is_flying = False
-        flying, self._flying = self._flying, []
-        for _, future in flying:
+        self._is_in_flight = False
+        in_flight, self._in_flight = self._in_flight, []
+        for _, future in in_flight:
             if not future.done():
                 future.set_result(barrier)
 
     def failed(self, number: int) -> None:
-        """The round failed: its waiters join the next one until their deadlines."""
-        if number == self._number and self._is_flying:
+        """Move the waiters of a failed round to the next one."""
+        if number == self._number and self._is_in_flight:
             self.connection_lost()
 
     def connection_lost(self) -> None:
-        """No answer will come: the waiters join the next round."""
-        self._is_flying = False
-        self._next[:0] = self._flying
-        self._flying = []
+        """Move the waiters of the round in flight to the next one."""
+        self._is_in_flight = False
+        self._next[:0] = self._in_flight
+        self._in_flight = []
 
     def expire(self, error: Unavailable) -> None:
-        """End waiters that are over their deadline with ``error``."""
+        """Fail the expired waiters with ``error``."""
         now = self._clock.monotonic()
-        for waiters in (self._flying, self._next):
+        for waiters in (self._in_flight, self._next):
             if waiters and waiters[0][0] <= now:
                 for deadline, future in waiters:
                     if deadline <= now and not future.done():
                         future.set_exception(error)
-        self._flying = [waiter for waiter in self._flying if not waiter[1].done()]
+        self._in_flight = [waiter for waiter in self._in_flight if not waiter[1].done()]
         self._next = [waiter for waiter in self._next if not waiter[1].done()]
 
     def end_all(self) -> None:
-        """The link closes."""
-        for _, future in self._flying + self._next:
+        """Fail all waiters, because the link is closing."""
+        for _, future in self._in_flight + self._next:
             if not future.done():
                 future.set_exception(NodeUnavailable("it is shutting down"))
-        self._flying, self._next = [], []
+        self._in_flight, self._next = [], []

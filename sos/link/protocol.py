@@ -1,6 +1,7 @@
-"""Frames of the link: ``u32 length + msgpack [kind, ...]``; many operations travel in one frame.
+"""The link's frames: a u32 length and the msgpack array ``[kind, ...]``. Pure.
 
-Pure. Both ends are ours, of one version: a frame that does not parse closes the connection.
+One frame can carry many operations. Both ends run the same release, and a malformed frame closes
+the connection.
 """
 
 from __future__ import annotations
@@ -13,12 +14,11 @@ from typing import Any, Final
 
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
-from sos.base.packing import PackingError, pack, unpack
+from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, NodeId
 
 _LENGTH: Final = struct.Struct(">I")
-REQUEST_ID_BYTES: Final = 16
 VERSION: Final = 1
 _ANSWERS_MAX: Final = 1000
 _ANSWERS_BYTES: Final = LINK_FRAME_BYTES_MAX // 4
@@ -26,11 +26,11 @@ _NO_NODE: Final = NodeId("")
 
 
 class ProtocolError(ValueError):
-    """The peer of a link sent something that is not a frame of this version."""
+    """The other end of the link sent an invalid frame."""
 
 
 class Kind(IntEnum):
-    """First field of every frame. Below 32: gateway to core."""
+    """The first field of every frame. Values below 32 go from the gateway to the core."""
 
     HELLO = 1
     PROPOSE = 2
@@ -41,9 +41,9 @@ class Kind(IntEnum):
     DAMAGE = 7
     METRICS = 8
     TAKES_JOBS = 9
-    SERVING = 10  # this gateway answers S3 requests from the catalog now
-    RESTORE = 11  # the key of a rotten row, and its original value
-    ALIVE = 12  # this gateway's loop turns; whether its work on blobs hangs
+    SERVING = 10  # The gateway now serves S3 requests.
+    RESTORE = 11  # The key of a corrupt row and its original value.
+    ALIVE = 12  # The gateway's heartbeat, which also says whether its blob I/O is hung.
     STATE = 32
     RESULTS = 33
     BARRIER_PASSED = 34
@@ -54,21 +54,21 @@ class Kind(IntEnum):
 
 
 class Answer(IntEnum):
-    """What became of one attempt to propose."""
+    """The outcome of one attempt to propose."""
 
-    RESULT = 0  # the payload is the stored result
-    NO_LEADER = 1  # certainly not applied; the gateway may try again at once
-    QUEUE_FULL = 2  # certainly not applied; the client is told to slow down
-    UNKNOWN = 3  # perhaps applied: only the same request id may be sent again
-    NOT_YET = 4  # certainly not applied: not every member runs a release that knows the command
+    RESULT = 0  # The payload is the stored result.
+    NO_LEADER = 1  # Not applied. The gateway may retry at once.
+    QUEUE_FULL = 2  # Not applied. The client gets SlowDown.
+    UNKNOWN = 3  # Possibly applied. A retry must use the same request id.
+    NOT_YET = 4  # Not applied, because some member's release does not know the command.
 
 
-# The payload of QUEUE_FULL when the leader takes nothing because too many disks are full.
+# The payload of QUEUE_FULL when the leader accepts nothing because too many disks are full.
 DISKS_FULL: Final = b"disks full"
 
 
 def answer_of(number: int) -> Answer:
-    """The answer of a peer, which may be of a later release and know more of them."""
+    """Decode a peer's answer. A value from a later release counts as UNKNOWN."""
     try:
         return Answer(number)
     except ValueError:
@@ -78,7 +78,7 @@ def answer_of(number: int) -> Answer:
 # --- values ---------------------------------------------------------------------------------------
 @value()
 class Barrier:
-    """A view of ``generation`` with applied index >= ``index``, or of a newer generation, is current."""
+    """A catalog view is current if it has ``generation`` and has applied ``index``, or is newer."""
 
     generation: int
     index: int
@@ -86,7 +86,7 @@ class Barrier:
 
 @value()
 class MemberState:
-    """One member of the list in force, as this core sees it now."""
+    """The core's view of one member of the effective list."""
 
     node: NodeId
     name: str
@@ -99,7 +99,7 @@ class MemberState:
 
 @value()
 class NodeState:
-    """What a core tells its gateways on every change."""
+    """The node's state, which the core sends to its gateways on every change."""
 
     node: NodeId = _NO_NODE
     cluster_id: bytes = b""
@@ -111,13 +111,16 @@ class NodeState:
     members: tuple[MemberState, ...] = ()
     write_quorum: int = 1
     is_disk_low: bool = False
-    # No members, but blobs may be fetched from or brought to them.
+    # Non-members that blobs may be fetched from or sent to.
     others: tuple[MemberState, ...] = ()
-    is_removed: bool = False  # the node was removed from the cluster, and ends
-    is_disk_full: bool = False  # it takes no log entries, so it passes no barrier either
-    takes_rows: bool = False  # also of a low disk, if they fit into free pages of the catalog
-    is_clock_off: bool = False  # those of half of the members within reach differ from it
-    # The `--s3-domain` of members, unless it is this node's; None: too few are heard, and the last word stands.
+    is_removed: bool = False  # The node was removed from the cluster and is about to exit.
+    is_disk_full: bool = False  # The node accepts no log entries, and so passes no barriers.
+    # The catalog accepts new rows. With low disk space, they must fit into its free pages.
+    takes_rows: bool = False
+    # The clocks of half of the reachable members differ from this node's.
+    is_clock_off: bool = False
+    # The members' `--s3-domain` values other than this node's. None means that too few members have
+    # reported, and the previous value remains valid.
     other_domains: tuple[str, ...] | None = None
     # The lowest feature level among the members that have reported theirs.
     reported_level: int = LEVEL
@@ -125,16 +128,16 @@ class NodeState:
 
 @value()
 class Job:
-    """Work that the core asks of gateway 0: it moves no bytes of blobs itself."""
+    """Work that the core delegates to gateway 0, because the core does no blob I/O."""
 
     job_id: int
-    kind: str  # "resync", "fetch_snapshot", "upkeep", "cancel"
-    arguments: dict[str, Any] = field(default_factory=dict)  # plain values
+    kind: str  # For example "resync", "fetch_snapshot" or "cancel".
+    arguments: dict[str, Any] = field(default_factory=dict)  # Plain values only.
 
 
 # --- frames ---------------------------------------------------------------------------------------
 def encode_frame(kind: Kind, *fields: object) -> bytes:
-    """One whole frame. Raises: ProtocolError when it exceeds the cap."""
+    """Encode a frame. Raises: ProtocolError if it exceeds the size limit."""
     body = pack([int(kind), *fields])
     if len(body) > LINK_FRAME_BYTES_MAX:
         raise ProtocolError(f"frame of {len(body)} bytes")
@@ -142,18 +145,18 @@ def encode_frame(kind: Kind, *fields: object) -> bytes:
 
 
 def decode_body(body: bytes | memoryview) -> list[Any]:
-    """The fields of one frame, kind first. Raises: ProtocolError."""
+    """Decode the fields of a frame, starting with the kind. Raises: ProtocolError."""
     try:
         fields = unpack(body)
     except PackingError as error:
         raise ProtocolError(str(error)) from error
     if type(fields) is not list or not fields or type(fields[0]) is not int:
-        raise ProtocolError("a frame is a list that starts with its kind")
+        raise ProtocolError("invalid frame: expected a list that starts with its kind")
     return fields
 
 
 class FrameBuffer:
-    """Cuts a byte stream into frames without copying those that arrive whole."""
+    """Splits a byte stream into frames, without copying the frames that arrive whole."""
 
     __slots__ = ("_kept",)
 
@@ -161,7 +164,7 @@ class FrameBuffer:
         self._kept = bytearray()
 
     def feed(self, data: bytes) -> list[list[Any]]:
-        """The frames that ``data`` completes, in order. Raises: ProtocolError."""
+        """Return the frames that ``data`` completes, in order. Raises: ProtocolError."""
         kept = self._kept
         if kept:
             kept += data
@@ -193,7 +196,9 @@ def _checked_length(data: bytes | bytearray, position: int) -> int:
 def answers_by_frame(
     answers: list[tuple[bytes, int, bytes]],
 ) -> Iterator[list[tuple[bytes, int, bytes]]]:
-    """(request id, answer, result) in runs that fit into one frame: the result of a DeleteObjects may have 11 KB."""
+    """Split (request id, answer, result) rows into frames. One DeleteObjects result can be 11
+    KB.
+    """
     least_bytes = _ANSWERS_BYTES // _ANSWERS_MAX + 1
     start = size_bytes = 0
     for stop, (_, _, result) in enumerate(answers, 1):
@@ -204,33 +209,24 @@ def answers_by_frame(
 
 
 def check_operations(rows: object) -> list[tuple[bytes, int, bytes]]:
-    """The operations of a PROPOSE frame as (request id, first index, command). Raises: ProtocolError."""
-    if type(rows) is not list:
-        raise ProtocolError("operations are a list")
-    operations = []
-    for row in rows:
-        if type(row) is not list or len(row) != 3:
-            raise ProtocolError("an operation has three fields")
-        request_id, first_index, command = row
-        if type(request_id) is not bytes or len(request_id) != REQUEST_ID_BYTES:
-            raise ProtocolError("a request id has 16 bytes")
-        if type(first_index) is not int or first_index < 0:
-            raise ProtocolError("first_index is a log index")
-        if type(command) is not bytes or not 0 < len(command) <= COMMAND_BYTES_MAX:
-            raise ProtocolError("a command has 1 byte to 2 MiB")
-        operations.append((request_id, first_index, command))
-    return operations
+    """Validate a PROPOSE frame's (request id, first index, command) rows. Raises: ProtocolError."""
+    try:
+        return check_request_rows(
+            rows, number_max=(1 << 64) - 1, size_min_bytes=1, size_max_bytes=COMMAND_BYTES_MAX
+        )
+    except PackingError as error:
+        raise ProtocolError(str(error)) from error
 
 
 def check_blob_ids(rows: object) -> tuple[BlobId, ...]:
-    """The blob ids of a HOLDERS frame. Raises: ProtocolError."""
+    """Validate the blob ids of a HOLDERS frame. Raises: ProtocolError."""
     if type(rows) is not list or not all(type(row) is bytes and len(row) == 16 for row in rows):
-        raise ProtocolError("blob ids have 16 bytes")
+        raise ProtocolError("invalid blob ids: expected 16 bytes each")
     return tuple(BlobId(row) for row in rows)
 
 
 def encode_state(state: NodeState) -> bytes:
-    """A STATE frame."""
+    """Encode a STATE frame."""
     return encode_frame(
         Kind.STATE,
         state.node,
@@ -254,7 +250,7 @@ def encode_state(state: NodeState) -> bytes:
 
 
 def decode_state(fields: Sequence[Any]) -> NodeState:
-    """The state in the fields after the kind. Raises: ProtocolError."""
+    """Decode the fields after the kind of a STATE frame. Raises: ProtocolError."""
     try:
         node, cluster, formed, generation, applied, leader, leads, *rest = fields
         members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains, level = rest
@@ -278,7 +274,7 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             reported_level=level,
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("a state frame has seventeen fields") from error
+        raise ProtocolError("invalid state frame: expected 17 fields") from error
 
 
 def _member_fields(member: MemberState) -> list[object]:

@@ -29,17 +29,17 @@ _CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
 
 
 class LinkHandler(Protocol):
-    """What the core does with frames; called on the loop, must not block."""
+    """The core's handlers for frames from gateways. They run on the loop and must not block."""
 
     def on_gateway(self, connection: Connection) -> None:
-        """A gateway said hello; its number is ``connection.gateway``."""
+        """Called after a gateway's hello. Its number is ``connection.gateway``."""
 
     def on_gateway_lost(self, connection: Connection) -> None: ...
 
     def on_operations(
         self, connection: Connection, operations: list[tuple[bytes, int, bytes]]
     ) -> None:
-        """(request id, first index, command) each; every one must be answered some time."""
+        """Handle (request id, first index, command) rows. Each must eventually be answered."""
 
     def on_barrier(self, connection: Connection, round_number: int) -> None: ...
 
@@ -67,14 +67,15 @@ class LinkHandler(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """One gateway. Answers of one loop turn leave in one frame."""
+    """The connection to one gateway. The answers from one loop iteration share a frame."""
 
     def __init__(self, server: LinkServer, handler: LinkHandler) -> None:
-        self.gateway = -1  # until its hello
-        self.pid = 0  # of its process, where the system tells
+        self.gateway = -1  # The gateway's number, set by its hello.
+        self.pid = 0  # The gateway's process id, if the socket reports it.
         self.takes_jobs = False
         self.is_serving = False
-        self.is_alive = True  # it said so since ``LinkServer.take_silent``
+        # Whether a heartbeat arrived since the last ``LinkServer.take_silent``.
+        self.is_alive = True
         self.is_disk_hung = False
         self._server = server
         self._handler = handler
@@ -84,13 +85,13 @@ class Connection(asyncio.Protocol):
 
     # --- to the gateway ---------------------------------------------------------------------------
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
-        """Answer one operation (after the hello; a lost connection swallows it)."""
+        """Queue the answer to one operation. It is dropped if the connection is lost."""
         if not self._answers:
             self._server.loop.call_soon(self.flush)
         self._answers.append((request_id, int(answer), payload))
 
     def flush(self) -> None:
-        """Send the answers so far."""
+        """Send the queued answers."""
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
             self.send(encode_frame(Kind.RESULTS, self._server.applied_index, rows))
@@ -113,20 +114,24 @@ class Connection(asyncio.Protocol):
         self.send(encode_frame(Kind.METRICS_REQUEST, scrape))
 
     def send(self, frame: bytes) -> None:
-        """Send one frame, or drop it when the gateway is gone."""
+        """Send one frame, or drop it if the gateway has disconnected."""
         if self._transport is not None:
             self._transport.write(frame)
 
     # --- from the gateway -------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport = cast(asyncio.Transport, transport)  # uvloop's is none of its subclasses
+        # uvloop's transports are not subclasses of asyncio's.
+        transport = cast(asyncio.Transport, transport)
         self._transport = transport
         try:
             if (raw := transport.get_extra_info("socket")) is not None:
-                told = raw.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-                self.pid, _, _ = _CREDENTIALS.unpack(told)
+                credentials = raw.getsockopt(
+                    socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size
+                )
+                self.pid, _, _ = _CREDENTIALS.unpack(credentials)
         except OSError:
-            # uvloop would leave the connection open and unread; so the gateway comes again.
+            # After an exception, uvloop would leave the connection open and unread. Closing it
+            # makes the gateway reconnect.
             self.hang_up()
 
     def data_received(self, data: bytes) -> None:
@@ -169,9 +174,9 @@ class Connection(asyncio.Protocol):
 
     def _greet(self, fields: list[Any]) -> None:
         if len(fields) != 4 or fields[:2] != [Kind.HELLO, VERSION] or type(fields[2]) is not int:
-            raise ProtocolError("no hello of this version")
+            raise ProtocolError("expected a hello of this link version")
         if fields[3] != self._server.token:
-            raise ProtocolError("a gateway of another supervisor")
+            raise ProtocolError("the gateway belongs to another supervisor")
         self.gateway = fields[2]
         self.send(encode_state(self._server.state))
         self._server.connections[self] = None
@@ -189,19 +194,19 @@ class Connection(asyncio.Protocol):
 
 
 class LinkServer:
-    """Listens on DATA/link.sock and keeps every gateway's picture of this node current."""
+    """Listens on DATA/link.sock and pushes the node's state to every gateway."""
 
     def __init__(self, *, address: Address, token: str, handler: LinkHandler) -> None:
         self.token = token
-        self.connections: dict[Connection, None] = {}  # in the order of their hellos
+        self.connections: dict[Connection, None] = {}  # Ordered by the time of the hello.
         self.state = NodeState()
-        self.applied_index = 0  # rides on every frame of results
+        self.applied_index = 0  # Sent with every frame of results.
         self._handler = handler
         self._address = address
         self._listener: socket.socket | None = None
 
     async def start(self) -> None:
-        """Listen; a gateway that is early retries until then."""
+        """Start listening. Gateways that started earlier retry until then."""
         self.loop = asyncio.get_running_loop()
         self._listener = self._address.listen()
         self._server = await self.loop.create_server(
@@ -209,7 +214,7 @@ class LinkServer:
         )
 
     def push_state(self, state: NodeState) -> None:
-        """Make ``state`` the picture of every gateway, present and future."""
+        """Send ``state`` to every gateway, including those that connect later."""
         self.state = state
         self.applied_index = max(self.applied_index, state.applied_index)
         frame = encode_state(state)
@@ -217,29 +222,31 @@ class LinkServer:
             connection.send(frame)
 
     def flush(self) -> None:
-        """Send the answers so far, to every gateway."""
+        """Send the queued answers to every gateway."""
         for connection in self.connections:
             connection.flush()
 
     @property
     def is_serving(self) -> bool:
-        """Whether some gateway answers S3 requests."""
+        """Whether any gateway serves S3 requests."""
         return any(connection.is_serving for connection in self.connections)
 
     def take_silent(self) -> list[Connection]:
-        """The gateways whose loop gave no sign since the last call; each that runs gives one every second."""
+        """Return the gateways that sent no heartbeat since the last call. They send one per
+        second.
+        """
         silent = [connection for connection in self.connections if not connection.is_alive]
         for connection in self.connections:
             connection.is_alive = False
         return silent
 
     def first_gateway(self) -> Connection | None:
-        """The connection of gateway 0, once it takes jobs."""
+        """Return the connection of gateway 0 if it accepts jobs."""
         ready = (c for c in self.connections if c.gateway == 0 and c.takes_jobs)
         return next(ready, None)
 
     async def close(self) -> None:
-        """Stop listening and hang up."""
+        """Stop listening and close all connections."""
         if self._listener is None:
             return
         self._server.close()

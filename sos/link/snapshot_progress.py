@@ -1,4 +1,4 @@
-"""How far a copy of the catalog is: as cores tell it, `/status` shows it, and a person reads it. Pure."""
+"""The progress of a catalog snapshot transfer, as reported to peers and in the status. Pure."""
 
 from __future__ import annotations
 
@@ -6,14 +6,16 @@ from typing import Final, NamedTuple
 
 from sos.base.limits import MIB
 
-# In the error of a node that has too little for the copy; its source says "its disk".
+# This phrase marks an error about the receiver's disk space. An error about the source's disk says
+# "its disk".
 OWN_DISK_WORDS: Final = "this node's disk"
 
 
 class CatalogCopy(NamedTuple):
-    """``source``: the name of who gives it. ``bytes_total`` is 0 until that one has written it.
+    """The progress of one transfer from the node named ``source``.
 
-    ``last_error``: why the attempt before this one failed; empty if there was none.
+    ``bytes_total`` is 0 until the source has written the snapshot. ``last_error`` is the reason why
+    the previous attempt failed, or empty.
     """
 
     source: str
@@ -24,13 +26,15 @@ class CatalogCopy(NamedTuple):
 
     @property
     def eta_s(self) -> float | None:
-        """Until the last byte is here, at the recent rate; None if that is not known, or over."""
+        """The remaining time at the recent rate, or None if it is unknown or the transfer is
+        done.
+        """
         left = self.bytes_total - self.bytes_done
         return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
 
     @property
     def lacks_room(self) -> bool:
-        """Whether the disk of who gets it was too small at the last look."""
+        """Whether the previous attempt failed because the receiver lacked disk space."""
         return OWN_DISK_WORDS in self.last_error
 
     def __str__(self) -> str:
@@ -42,4 +46,7 @@ class CatalogCopy(NamedTuple):
             return "is asked for"
         if self.bytes_done >= self.bytes_total:
             return f"has come, {self.bytes_total / MIB:.1f} MiB, and is being checked"
-        return f"is on its way, {self.bytes_done / MIB:.1f} of {self.bytes_total / MIB:.1f} MiB, {self.bytes_s / MIB:.1f} MiB/s"
+        return (
+            f"is on its way, {self.bytes_done / MIB:.1f} of {self.bytes_total / MIB:.1f} MiB, "
+            f"{self.bytes_s / MIB:.1f} MiB/s"
+        )

@@ -49,6 +49,16 @@ class LogEntry:
 Entry: TypeAlias = tuple[bytes, int, int]
 
 
+class LogView(Protocol):
+    """The index range and terms of a log."""
+
+    @property
+    def first_index(self) -> int: ...
+    @property
+    def last_index(self) -> int: ...
+    def term_at(self, index: int, /) -> int: ...
+
+
 class Log(Protocol):
     """The journal methods that this package uses, some of them shared with PySyncObj."""
 

@@ -23,7 +23,7 @@ from sos.raft.proposals import PROPOSED_KINDS, Proposals
 
 # The time limit for applying in one tick. Entry sizes do not predict the time, and heartbeats wait
 # meanwhile.
-_TURN_S: Final = 0.05
+_APPLY_S_MAX: Final = 0.05
 _RUN_BYTES: Final = 16 * KIB  # The most bytes applied between two checks of the clock.
 # The most entries applied between two checks. Even an empty entry continues work that earlier
 # entries deferred.
@@ -31,17 +31,17 @@ _RUN_ENTRIES: Final = 4
 # A learner commits its transaction after this much work, because a large commit stalls every
 # process on the same disk. On a slow disk it works for a multiple of its last commit's duration
 # instead, so that it still catches up.
-_NEWCOMER_WORK_S: Final = 0.005
-_NEWCOMER_WORK_TIMES: Final = 2
+_LEARNER_WORK_S: Final = 0.005
+_LEARNER_WORK_FACTOR: Final = 2
 
 
-class Applying:
+class Applier:
     """Applies each committed entry to the state machine exactly once."""
 
     def __init__(
         self,
         *,
-        core: SosRaft,
+        engine: SosRaft,
         log: Log,
         machine: StateMachine,
         membership: Membership,
@@ -50,11 +50,11 @@ class Applying:
         settings: RaftSettings,
         wake: Callable[[], None],
         flush_results: Callable[[], None],
-        has_room: Callable[[], bool],
-        is_laborious: Callable[[bytes], bool],
+        has_space: Callable[[], bool],
+        is_slow_to_apply: Callable[[bytes], bool],
     ) -> None:
-        """``flush_results``, ``has_room`` and ``is_laborious`` come from the ``RaftListener``."""
-        self._core = core
+        """``flush_results``, ``has_space`` and ``is_slow_to_apply`` come from the ``RaftListener``."""
+        self._engine = engine
         self._log = log
         self._machine = machine
         self._membership = membership
@@ -63,14 +63,16 @@ class Applying:
         self._settings = settings
         self._wake = wake
         self._flush_results = flush_results
-        self._has_room = has_room
-        self._is_laborious = is_laborious
+        self._has_space = has_space
+        self._is_slow_to_apply = is_slow_to_apply
         self._seen_index = 0  # The last index that was checked for being slow to apply.
         # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
         # The deadline for committing the entries that are not applied yet.
         self._commit_at_s: float | None = None
-        self._enough_at_s = inf  # The deadline for the open transaction, even if a backlog remains.
+        self._transaction_ends_s = (
+            inf  # The deadline for the open transaction, even if a backlog remains.
+        )
         self._commit_s = 0.0  # The duration of the last commit.
         # Indexes that readers are waiting for, in ascending order.
         self._wanted: deque[int] = deque()
@@ -83,38 +85,40 @@ class Applying:
         elif index < wanted[0]:
             wanted.appendleft(index)
 
-    def turn(self) -> bool:
+    def tick(self) -> bool:
         """Apply a bounded number of entries, answer their proposers, and commit if that is due.
 
         Returns whether the followers should be sent the commit index now.
         """
-        core = self._core
-        commit_index, applied = core.commit_index(), core.applied_index()
+        engine = self._engine
+        commit_index, applied = engine.commit_index(), engine.applied_index()
         if commit_index <= applied:
             return False
-        held, leads = max(self._held_index, applied), core.is_leader()
-        is_due = self._is_due(commit_index - applied) or self._finds_labour(held, commit_index)
+        held, leads = max(self._held_index, applied), engine.is_leader()
+        is_due = self._is_due(commit_index - applied) or self._has_slow_entry(held, commit_index)
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
-        is_news = commit_index > held and (leads or is_due)
-        if not (is_news or is_due):
+        has_new = commit_index > held and (leads or is_due)
+        if not (has_new or is_due):
             return False
-        if not self._has_room():
+        if not self._has_space():
             if held > applied:  # The open transaction passed the space check earlier.
                 self._commit(held)
             return False
-        if is_news:
+        if has_new:
             if held == applied:
-                self._enough_at_s = self._clock.monotonic() + self._work_s()
+                self._transaction_ends_s = self._clock.monotonic() + self._work_s()
             held = self._held_index = self._apply_from(held + 1, commit_index)
             is_due = is_due or bool(self._wanted)
             if held < commit_index:
                 self._wake()
                 # The next batch shares this commit and its sync, unless a reader waits for this
                 # batch.
-                is_due = self._is_enough() or (bool(self._wanted) and self._wanted[0] <= held)
+                is_due = self._is_transaction_full() or (
+                    bool(self._wanted) and self._wanted[0] <= held
+                )
         if is_due:
-            if is_news and leads:
+            if has_new and leads:
                 self._flush_results()
             self._commit(held)
             if not leads and held < commit_index:
@@ -123,17 +127,17 @@ class Applying:
                 self._log.forget_cached(held)
                 self._commit_at_s = -inf  # The remaining entries have already waited.
         # With no append in flight, followers would learn of the commit only at the next heartbeat.
-        return is_news and leads and self._log.last_index == commit_index
+        return has_new and leads and self._log.last_index == commit_index
 
     def _work_s(self) -> float:
         """How long the entries of a backlog may share one transaction."""
-        if self._core.is_leader() or not self._membership.is_newcomer:
+        if self._engine.is_leader() or not self._membership.is_joining:
             return inf
-        return max(_NEWCOMER_WORK_S, _NEWCOMER_WORK_TIMES * self._commit_s)
+        return max(_LEARNER_WORK_S, _LEARNER_WORK_FACTOR * self._commit_s)
 
-    def _is_enough(self) -> bool:
+    def _is_transaction_full(self) -> bool:
         is_large = self._machine.held_bytes >= self._settings.held_bytes_max
-        return is_large or self._clock.monotonic() >= self._enough_at_s
+        return is_large or self._clock.monotonic() >= self._transaction_ends_s
 
     def _commit(self, held: int) -> None:
         self._commit_at_s = None
@@ -142,7 +146,7 @@ class Applying:
         began_s = self._clock.monotonic()
         self._machine.commit()
         self._commit_s = self._clock.monotonic() - began_s
-        self._core.set_applied(held)
+        self._engine.set_applied(held)
         self._membership.applied(held)
 
     def _apply_from(self, first: int, commit_index: int) -> int:
@@ -151,7 +155,7 @@ class Applying:
         settings = self._settings
         stop = min(commit_index + 1, first + settings.apply_entries_max)
         applied_bytes = 0
-        ends_s = min(self._clock.monotonic() + _TURN_S, self._enough_at_s)
+        ends_s = min(self._clock.monotonic() + _APPLY_S_MAX, self._transaction_ends_s)
         while True:
             # Read only what is applied now, because the next tick would read the rest again.
             entries = self._log.read_entries(first, min(stop - first, _RUN_ENTRIES), _RUN_BYTES)
@@ -173,7 +177,9 @@ class Applying:
             if entry.kind is EntryKind.MEMBERS:
                 self.want(entry.index)
         if len(results) != len(entries):
-            raise FatalStop("the state machine lost count of its entries", exit_code=EXIT_BUG)
+            raise FatalStop(
+                "the state machine did not return one result per entry", exit_code=EXIT_BUG
+            )
         self._proposals.answer(entries, results)
 
     def _is_due(self, count: int) -> bool:
@@ -187,7 +193,7 @@ class Applying:
             self._commit_at_s = now + settings.apply_gather_s
         return bool(self._wanted) or count >= settings.apply_entries_max or now >= self._commit_at_s
 
-    def _finds_labour(self, held: int, commit_index: int) -> bool:
+    def _has_slow_entry(self, held: int, commit_index: int) -> bool:
         """Whether an entry that was committed since the last check is slow to apply."""
         seen = max(self._seen_index, held)
         if seen >= commit_index:
@@ -196,7 +202,7 @@ class Applying:
         entries = self._log.read_entries(
             seen + 1, commit_index - seen, self._settings.apply_bytes_max
         )
-        return any(self._is_laborious(command[1:]) for command, _, _ in entries)
+        return any(self._is_slow_to_apply(command[1:]) for command, _, _ in entries)
 
 
 def _log_entry(entry: Entry) -> LogEntry:

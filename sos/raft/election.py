@@ -6,23 +6,79 @@ broken connection disrupts the cluster indefinitely (Raft dissertation 9.6 and 4
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
+from dataclasses import dataclass, field
 
 from sos.base.clock import Clock
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
-from sos.raft.pre_vote import PreVoteRound, grants_pre_vote
 
 
-class Candidacy:
+@dataclass(slots=True)
+class PreVoteRound:
+    """The grants that a candidate has collected in one pre-vote round of ``round_s`` seconds."""
+
+    round_s: float
+    resend_s: float
+    term: int = 0
+    _started_s: float = float("-inf")
+    _sent_s: float = float("-inf")
+    _granted: set[str] = field(default_factory=set)
+
+    def due(
+        self, *, now_s: float, term: int, voters: Set[str], self_node: str, needs_all: bool = False
+    ) -> bool:
+        """Whether a quorum would vote for this node in ``term``. A True result ends the round.
+
+        With ``needs_all``, every voter must grant, which shows that none has a more up-to-date log.
+        """
+        if self.term != term or now_s - self._started_s >= self.round_s:
+            self.term, self._started_s, self._sent_s = term, now_s, float("-inf")
+            self._granted = {self_node}
+        granted = len(self._granted & voters)
+        if granted * 2 <= len(voters) or (needs_all and granted < len(voters)):
+            return False
+        self.term = 0
+        return True
+
+    def ask(self, *, now_s: float) -> bool:
+        """Whether to send or resend the request. Peers ignore a request that arrives too early."""
+        if now_s - self._sent_s < self.resend_s:
+            return False
+        self._sent_s = now_s
+        return True
+
+    def granted_by(self, node: str, term: int) -> None:
+        if term == self.term:
+            self._granted.add(node)
+
+
+def grants_pre_vote(
+    *,
+    candidate_log: tuple[int, int],
+    own_log: tuple[int, int],
+    leader_heard_s_ago: float,
+    election_s_min: float,
+    leads_with_quorum: bool,
+) -> bool:
+    """Whether to grant a pre-vote. Each log is given as (last term, last index).
+
+    As with votes, it does not matter whether the candidate is in this node's member list.
+    """
+    if candidate_log < own_log:
+        return False
+    return leader_heard_s_ago >= election_s_min and not leads_with_quorum
+
+
+class Election:
     """Decides when this node campaigns, and answers other candidates."""
 
     def __init__(
         self,
         *,
-        core: SosRaft,
+        engine: SosRaft,
         log: Log,
         membership: Membership,
         send: m.Send,
@@ -30,7 +86,7 @@ class Candidacy:
         settings: RaftSettings,
         may_elect: Callable[[int, int], bool],
     ) -> None:
-        self._core = core
+        self._engine = engine
         self._log = log
         self._membership = membership
         self._send = send
@@ -52,7 +108,7 @@ class Candidacy:
     def may_campaign(self) -> bool:
         """Run the pre-vote after an election timeout. Returns True once a quorum has granted it."""
         membership = self._membership
-        if not membership.self_votes:
+        if not membership.is_voter:
             return False  # Only a voter campaigns, so an empty node waits.
         if self._now_term is not None:
             self._now_term = None
@@ -60,7 +116,7 @@ class Candidacy:
         log_term, log_index = self.log_end()
         if not self._may_elect(log_index, log_term):
             return False
-        now, term = self._clock.monotonic(), self._core.term() + 1
+        now, term = self._clock.monotonic(), self._engine.term() + 1
         if self._round.due(
             now_s=now,
             term=term,
@@ -76,15 +132,15 @@ class Candidacy:
                 self._send(peer, m.PreVote(term, log_index, log_term))
         return False
 
-    def turn(self) -> None:
+    def tick(self) -> None:
         """Expire the election timeout if the leader has requested a transfer to this node."""
         if self._now_term is None:
             return
-        if self._core.is_leader() or self._core.term() != self._now_term:
+        if self._engine.is_leader() or self._engine.term() != self._now_term:
             # The request is from an earlier term, and other nodes may have led since.
             self._now_term = None
         else:
-            self._core.campaign_within(-1.0)
+            self._engine.campaign_within(-1.0)
 
     def heard_leader(self) -> None:
         self._leader_heard_s = self._clock.monotonic()
@@ -101,12 +157,12 @@ class Candidacy:
         """
         self._leader_heard_s = float("-inf")
         spread_s = self._settings.election_s_min / 2
-        self._core.campaign_within(self._core.random_s(spread_s / 20, spread_s))
+        self._engine.campaign_within(self._engine.random_s(spread_s / 20, spread_s))
 
     def on_pre_vote(self, peer: NodeId, message: m.PreVote) -> None:
-        core, settings = self._core, self._settings
-        if message.term < core.term():
-            self._send(peer, m.NewerTerm(core.term()))
+        engine, settings = self._engine, self._settings
+        if message.term < engine.term():
+            self._send(peer, m.NewerTerm(engine.term()))
             return
         granted = grants_pre_vote(
             candidate_log=(message.last_term, message.last_index),
@@ -124,11 +180,11 @@ class Candidacy:
 
     def on_request(self, peer: NodeId, message: m.RequestVote) -> None:
         """Handle a vote request. The candidate's log decides, even if it is not a known member."""
-        self._core.take_vote_request(peer, message.term, (message.last_term, message.last_index))
+        self._engine.take_vote_request(peer, message.term, (message.last_term, message.last_index))
 
     def on_vote(self, peer: NodeId, message: m.Vote) -> None:
         """Count each voter once per term. PySyncObj would count every vote message."""
-        if message.term != self._core.term() or peer not in self._membership.voters:
+        if message.term != self._engine.term() or peer not in self._membership.voters:
             return
         if self._votes_term != message.term:
             self._votes_term = message.term
@@ -136,9 +192,9 @@ class Candidacy:
         if peer in self._votes:
             return
         self._votes.add(peer)
-        self._core.receive(peer, {"type": "response_vote", "term": message.term})
+        self._engine.receive(peer, {"type": "response_vote", "term": message.term})
 
     def on_transfer(self, peer: NodeId, message: m.Transfer) -> None:
         """Campaign at the leader's request, without a pre-vote."""
-        if message.term == self._core.term() and peer == self._core.leader():
+        if message.term == self._engine.term() and peer == self._engine.leader():
             self._now_term = message.term

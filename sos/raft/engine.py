@@ -37,7 +37,8 @@ _ELECTION_VOTES: Final = (2.0, 8.0)
 # Caps the measured write time, because one stalled sync does not predict the next.
 _VOTE_S_MAX: Final = 1.5
 
-_METHODS: Final = [
+# The private methods and fields of SyncObj that SosRaft overrides or uses.
+LIBRARY_METHODS: Final = [
     "connectedToAnyone",
     "applyLogEntries",
     "sendAppendEntries",
@@ -55,7 +56,7 @@ _METHODS: Final = [
     "onMessageReceived",
     "setCurrentTerm",
 ]
-_FIELDS: Final = [
+LIBRARY_FIELDS: Final = [
     "raftLog",
     "raftState",
     "raftLeader",
@@ -76,7 +77,7 @@ _FIELDS: Final = [
 ]
 
 
-class CoreHooks(Protocol):
+class EngineHooks(Protocol):
     """The calls that the engine makes to ``RaftNode``, all in the tick thread."""
 
     def may_campaign(self) -> bool:
@@ -95,7 +96,7 @@ class CoreHooks(Protocol):
         """Prepare to lead. The election is won, and nothing has been sent yet."""
         ...
 
-    def core_send(self, node: NodeId, message: Mapping[str, object]) -> None:
+    def send_from_engine(self, node: NodeId, message: Mapping[str, object]) -> None:
         """Send a vote, a vote request or an append reply."""
         ...
 
@@ -111,17 +112,18 @@ def check_library() -> None:
         digest = hashlib.sha256(file.read()).hexdigest()
     if digest != LIBRARY_SHA256:
         raise StartRefused(
-            f"pysyncobj is not the {LIBRARY_VERSION} that this was made for: reinstall from requirements.lock",
+            f"the installed pysyncobj is not the required version {LIBRARY_VERSION}: reinstall "
+            "from requirements.lock",
             exit_code=EXIT_BUG,
         )
-    missing = [name for name in _METHODS if not hasattr(SyncObj, f"_SyncObj__{name}")]
+    missing = [name for name in LIBRARY_METHODS if not hasattr(SyncObj, f"_SyncObj__{name}")]
     if missing:
         raise StartRefused(f"pysyncobj lacks {', '.join(missing)}", exit_code=EXIT_BUG)
 
 
 def _given_journal(journal: object) -> object:
     # For a path or None, the library would create one of its own journals, which never sync.
-    assert not isinstance(journal, str | None), "only our own journal is durable"
+    assert not isinstance(journal, str | None), "PySyncObj's own journals are not durable"
     return journal
 
 
@@ -144,15 +146,15 @@ class PeerNode(Node):  # type: ignore[misc]  # the library has no types
         return self is other or (isinstance(other, PeerNode) and self._id == other._id)
 
 
-class _CoreTransport(Transport):  # type: ignore[misc]
+class _EngineTransport(Transport):  # type: ignore[misc]
     """Passes the library's messages to the hooks. Its utility callbacks are never called."""
 
-    def __init__(self, hooks: CoreHooks) -> None:
+    def __init__(self, hooks: EngineHooks) -> None:
         super().__init__(None, None, [])
         self._hooks = hooks
 
     def send(self, node: PeerNode, message: Mapping[str, object]) -> bool:
-        self._hooks.core_send(node.id, message)
+        self._hooks.send_from_engine(node.id, message)
         return True
 
 
@@ -196,7 +198,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         *,
         self_id: NodeId,
         journal: Log,
-        hooks: CoreHooks,
+        hooks: EngineHooks,
         clock: Clock,
         random: Random,
         settings: RaftSettings,
@@ -209,16 +211,16 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._nodes: dict[NodeId, PeerNode] = {}
         self._may_vote_next = False
         # Until this time, the election that this node last voted in may still succeed.
-        self._elects_until_s = float("-inf")
+        self._election_open_until_s = float("-inf")
         self.use_clock()
         super().__init__(
             self.node(self_id),
             [],
             _library_settings(journal, settings),
-            transport=_CoreTransport(hooks),
+            transport=_EngineTransport(hooks),
             nodeClass=PeerNode,
         )
-        missing = [name for name in _FIELDS if not hasattr(self, f"_SyncObj__{name}")]
+        missing = [name for name in LIBRARY_FIELDS if not hasattr(self, f"_SyncObj__{name}")]
         assert not missing, f"pysyncobj lacks {missing}"
         self._poller = _NoPoller()
         self._SyncObj__needLoadDumpFile = False
@@ -278,14 +280,16 @@ class SosRaft(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftLog.setRaftCommitIndex(index)
 
     # --- peers ------------------------------------------------------------------------------------
-    def set_peers(self, voters: Iterable[NodeId], fed: Iterable[NodeId]) -> None:
-        """Count ``voters`` toward quorums, and track ``fed`` for replication only.
+    def set_peers(self, voters: Iterable[NodeId], non_voters: Iterable[NodeId]) -> None:
+        """Count ``voters`` toward quorums, and track ``non_voters`` for replication only.
 
         The local node is removed from both sets, because the library always counts itself.
         """
         # Sorting keeps runs deterministic: insertion order affects a set's iteration order.
         others = {self.node(node) for node in sorted(voters)} - {self._SyncObj__selfNode}
-        learners = {self.node(node) for node in sorted(fed)} - others - {self._SyncObj__selfNode}
+        learners = (
+            {self.node(node) for node in sorted(non_voters)} - others - {self._SyncObj__selfNode}
+        )
         self._SyncObj__otherNodes = others
         self._SyncObj__readonlyNodes = learners
         now = self._clock.monotonic()
@@ -392,7 +396,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
 
     def _SyncObj__connectedToAnyone(self) -> bool:
         # The library calls this exactly when the election timeout has expired (syncobj.py:635).
-        if self.leader() is None and self._clock.monotonic() < self._elects_until_s:
+        if self.leader() is None and self._clock.monotonic() < self._election_open_until_s:
             return False
         return self._hooks.may_campaign()
 
@@ -422,7 +426,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         self._log.setCurrentTerm(term, node)
         now = self._clock.monotonic()
         took_s = min(now - began_s, _VOTE_S_MAX)
-        self._elects_until_s = now + took_s * self._random.uniform(*_ELECTION_VOTES)
+        self._election_open_until_s = now + took_s * self._random.uniform(*_ELECTION_VOTES)
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._log.last_index
@@ -439,7 +443,7 @@ class SosRaft(SyncObj):  # type: ignore[misc]
     ) -> list[Entry]:
         # The remaining callers need only terms, and whether another entry follows. The original
         # would read the whole rest of the log from disk for every message.
-        assert maxSizeBytes is None, "entries are sent by our own feed"
+        assert maxSizeBytes is None, "only Replicator sends entries"
         log = self._log
         if fromIDx is None or not log.first_index <= fromIDx <= log.last_index:
             return []
@@ -458,16 +462,16 @@ class SosRaft(SyncObj):  # type: ignore[misc]
         """Disabled. The library would unpickle a log entry here."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
-        raise AssertionError("snapshots travel out of band")
+        raise AssertionError("snapshots are sent out of band")
 
     def _SyncObj__doApplyCommand(self, command: bytes) -> None:
         raise AssertionError("apply goes through the hook")
 
     def _SyncObj__doChangeCluster(self, request: object, reverse: bool = False) -> bool:
-        raise AssertionError("member lists are ours")
+        raise AssertionError("Membership handles member lists")
 
     def _SyncObj__changeCluster(self, request: object) -> bool:
-        raise AssertionError("member lists are ours")
+        raise AssertionError("Membership handles member lists")
 
     def _applyCommand(
         self,

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection
-from typing import Final, assert_never
+from typing import Final, TypeAlias, assert_never
 
 from sos.base.errors import MajorityForgot
+from sos.base.values import value
 from sos.raft import messages as m
-from sos.raft.api import Log, NodeId
-from sos.raft.append_check import Fresh, Matched, Rejected, Verdict, WouldCutCommitted, judge_append
-from sos.raft.election import Candidacy
+from sos.raft.api import Log, LogView, NodeId
+from sos.raft.election import Election
 from sos.raft.engine import SosRaft
 from sos.raft.membership import Membership
 
@@ -24,28 +24,88 @@ from sos.raft.membership import Membership
 _NEAR_ENTRIES: Final = 1024
 
 
-class Following:
+@value(kw_only=False)
+class Rejected:
+    """The preceding entry does not match, so the leader must retry from an earlier index."""
+
+
+@value(kw_only=False)
+class Matched:
+    """The log already has all of the entries, up to ``last_index``."""
+
+    last_index: int
+
+
+@value(kw_only=False)
+class Fresh:
+    """The log has the first ``skip`` commands of the append, and the rest are new.
+
+    ``cuts`` is True if the new entries replace conflicting ones.
+    """
+
+    skip: int
+    prev_index: int
+    prev_term: int
+    cuts: bool
+    last_index: int
+
+
+@value(kw_only=False)
+class WouldCutCommitted:
+    """The append would replace a committed entry. Raft's guarantees are broken, so the node
+    stops.
+    """
+
+    index: int
+
+
+Verdict: TypeAlias = Rejected | Matched | Fresh | WouldCutCommitted
+
+
+def judge_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
+    """Compare ``message`` with the log. Only a conflicting entry truncates (Raft dissertation
+    3.5).
+    """
+    first, last = log.first_index, log.last_index
+    prev = message.prev_index
+    if prev < first or prev > last or log.term_at(prev) != message.prev_term:
+        return Rejected()
+    terms = message.terms
+    count = len(terms)
+    skip, prev_term = 0, message.prev_term
+    while skip < count and prev + 1 + skip <= last and log.term_at(prev + 1 + skip) == terms[skip]:
+        prev_term = terms[skip]
+        skip += 1
+    if skip == count:
+        return Matched(prev + count)
+    cut_index = prev + 1 + skip
+    if cut_index <= last and cut_index <= commit_index:
+        return WouldCutCommitted(cut_index)
+    return Fresh(skip, prev + skip, prev_term, cut_index <= last, prev + count)
+
+
+class Follower:
     """Filters appends before they reach the engine, and holds replies until the log is durable."""
 
     def __init__(
         self,
         *,
-        core: SosRaft,
+        engine: SosRaft,
         log: Log,
         membership: Membership,
-        candidacy: Candidacy,
+        election: Election,
         send: m.Send,
     ) -> None:
-        self._core = core
+        self._engine = engine
         self._log = log
         self._membership = membership
-        self._candidacy = candidacy
+        self._candidacy = election
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
         # The latest term in which this node dropped entries for lack of disk space.
-        self._given_up_term = 0
+        self._dropped_entries_term = 0
         # The leader's commit index, limited to the part of the local log that is known to match.
-        self._told_commit = 0
+        self._leader_commit = 0
         # (term, index): the local log matches the log of that term's leader up to the index.
         self._verified = (0, 0)
 
@@ -53,22 +113,26 @@ class Following:
     def on_append(self, peer: NodeId, message: m.Append) -> None:
         """Pass the new part of an append to the engine."""
         if not self._is_outdated(peer, message.term):
-            self._follow(peer, message, judge_append(self._log, self._core.commit_index(), message))
+            self._follow(
+                peer, message, judge_append(self._log, self._engine.commit_index(), message)
+            )
 
     def _is_outdated(self, peer: NodeId, term: int) -> bool:
         """Whether ``term`` is stale. If it is, ``peer`` is sent the current term."""
-        if term >= self._core.term():
+        if term >= self._engine.term():
             return False
-        self._send(peer, m.NewerTerm(self._core.term()))
+        self._send(peer, m.NewerTerm(self._engine.term()))
         return True
 
     def _follow(self, peer: NodeId, message: m.Append, verdict: Verdict) -> None:
-        core = self._core
+        engine = self._engine
         match verdict:
             case Rejected():
-                core.receive(peer, _core_append(message, message.prev_index, message.prev_term, ()))
+                engine.receive(
+                    peer, _engine_append(message, message.prev_index, message.prev_term, ())
+                )
             case Matched():
-                core.heartbeat_from(peer, message.term)
+                engine.heartbeat_from(peer, message.term)
                 self.reply(peer, verdict.last_index + 1, reset=False, success=True)
                 self._matches(message, verdict.last_index)
             case Fresh():
@@ -77,8 +141,9 @@ class Following:
                 # The data directory must not be quarantined, because it may hold the entry's only
                 # replica.
                 raise MajorityForgot(
-                    f"{peer} would replace committed entry {verdict.index}: a majority forgot what it had acknowledged, as after "
-                    "disks that were put back to an older state"
+                    f"{peer} would replace committed entry {verdict.index}: a majority forgot "
+                    "entries that it had acknowledged, for example because disks were put back "
+                    "to an older state"
                 )
             case _:
                 assert_never(verdict)
@@ -95,14 +160,14 @@ class Following:
         """
         if self._is_outdated(peer, message.term):
             return
-        log, wanted = self._log, _up_to_beginning(message)
-        verdict = judge_append(log, self._core.commit_index(), wanted)
+        log, wanted = self._log, _up_to_term_start(message)
+        verdict = judge_append(log, self._engine.commit_index(), wanted)
         match verdict:
             case Matched():
                 is_taken = True
             case Rejected():
-                is_taken = self._lacks_beginning(wanted)
-            case Fresh(cuts=False, skip=skip) if self._lacks_beginning(wanted):
+                is_taken = self._needs_term_start(wanted)
+            case Fresh(cuts=False, skip=skip) if self._needs_term_start(wanted):
                 commands = wanted.commands[skip:]
                 is_taken = log.has_blocks_for(commands) and sum(map(len, commands)) <= spare_bytes
             case _:
@@ -110,30 +175,30 @@ class Following:
         if is_taken:
             self._follow(peer, wanted, verdict)
         else:
-            self.only_hear(peer, message.term)
+            self.treat_as_heartbeat(peer, message.term)
         # Stop rejecting appends in this term, because each rejection makes the leader resend the
         # dropped entries.
         is_left_out = not is_taken or wanted is not message
         if is_left_out and not isinstance(verdict, Rejected):
-            self._given_up_term = max(self._given_up_term, message.term)
+            self._dropped_entries_term = max(self._dropped_entries_term, message.term)
 
     def connected(self) -> None:
         """Reply to appends again, because the leader may have missed a reply on the old
         connection.
         """
-        self._given_up_term = 0
+        self._dropped_entries_term = 0
 
-    def _lacks_beginning(self, message: m.Append) -> bool:
+    def _needs_term_start(self, message: m.Append) -> bool:
         """Whether the local log is close to the leader's and may be needed to commit its first
         entry.
         """
         log, committed = self._log, message.commit_index
-        if message.term <= self._given_up_term or committed - log.last_index > _NEAR_ENTRIES:
+        if message.term <= self._dropped_entries_term or committed - log.last_index > _NEAR_ENTRIES:
             return False
         known = max(min(committed, log.last_index), log.first_index)
         return log.term_at(known) < message.term
 
-    def only_hear(self, peer: NodeId, term: int) -> None:
+    def treat_as_heartbeat(self, peer: NodeId, term: int) -> None:
         """Treat an append that does not fit on the disk as a heartbeat, and reply without progress.
 
         A rejection would make the leader resend continuously. Silence would make the leader step
@@ -142,18 +207,20 @@ class Following:
         """
         if self._is_outdated(peer, term):
             return
-        self._core.heartbeat_from(peer, term)
+        self._engine.heartbeat_from(peer, term)
         self._candidacy.heard_leader()
         self._send(
-            peer, m.AppendReply(term, self._core.commit_index() + 1, reset=False, success=False)
+            peer, m.AppendReply(term, self._engine.commit_index() + 1, reset=False, success=False)
         )
 
     def _take(self, peer: NodeId, message: m.Append, fresh: Fresh) -> None:
         first = fresh.prev_index + 1
         if fresh.cuts:
-            self._membership.cut_from(first)
+            self._membership.truncate_from(first)
         commands = message.commands[fresh.skip :]
-        self._core.receive(peer, _core_append(message, fresh.prev_index, fresh.prev_term, commands))
+        self._engine.receive(
+            peer, _engine_append(message, fresh.prev_index, fresh.prev_term, commands)
+        )
         self._membership.note(first, commands)
         self._matches(message, fresh.last_index)
 
@@ -163,16 +230,16 @@ class Following:
         if term != message.term:
             index = 0
         self._verified = (message.term, max(index, last_index))
-        self.told_commit(min(message.commit_index, last_index))
+        self.note_leader_commit(min(message.commit_index, last_index))
 
     def on_need_snapshot(self, peer: NodeId, message: m.NeedSnapshot) -> bool:
         """Handle a heartbeat from a leader whose log is compacted. True if a snapshot is needed."""
-        core = self._core
+        engine = self._engine
         if self._is_outdated(peer, message.term):
             return False
-        core.heartbeat_from(peer, message.term)
+        engine.heartbeat_from(peer, message.term)
         self._candidacy.heard_leader()
-        next_index = max(2, core.commit_index() + 1)
+        next_index = max(2, engine.commit_index() + 1)
         self.reply(peer, next_index, reset=True, success=False)
         return next_index <= message.first_index
 
@@ -182,38 +249,40 @@ class Following:
         Returns True if the commit index can advance in the next tick.
         """
         term, verified = self._verified
-        if term == answer.term == self._core.term():
-            self.told_commit(min(answer.index, verified))
-        return self._told_commit > self._core.commit_index()
+        if term == answer.term == self._engine.term():
+            self.note_leader_commit(min(answer.index, verified))
+        return self._leader_commit > self._engine.commit_index()
 
     # --- commit -----------------------------------------------------------------------------------
-    def told_commit(self, index: int) -> None:
+    def note_leader_commit(self, index: int) -> None:
         """Record that the entries up to ``index`` are committed and in the local log."""
-        self._told_commit = max(self._told_commit, index)
+        self._leader_commit = max(self._leader_commit, index)
 
     def advance_commit(self) -> None:
         """Sync the log and advance the commit index. Called once per tick."""
-        if self._told_commit > self._core.commit_index():
+        if self._leader_commit > self._engine.commit_index():
             self._log.sync()
-            self._core.advance_commit(self._told_commit)
+            self._engine.advance_commit(self._leader_commit)
 
     def installed(self, index: int) -> None:
         """Reset the state after a snapshot has replaced the log."""
         self._verified = (0, 0)
-        self._told_commit = index
+        self._leader_commit = index
 
     # --- acknowledgements -------------------------------------------------------------------------
-    def reply_of_core(self, node: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
+    def reply_from_engine(
+        self, node: NodeId, next_index: int, *, reset: bool, success: bool
+    ) -> None:
         """Queue the engine's reply to an append. A rejection backs up to the commit index at
         once.
         """
         if not success:
-            next_index = max(2, min(next_index, self._core.commit_index() + 1))
+            next_index = max(2, min(next_index, self._engine.commit_index() + 1))
         self.reply(node, next_index, reset=reset, success=success)
 
     def reply(self, peer: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
         """Queue a reply, which is sent after the next sync."""
-        self._replies.append((peer, m.AppendReply(self._core.term(), next_index, reset, success)))
+        self._replies.append((peer, m.AppendReply(self._engine.term(), next_index, reset, success)))
 
     def flush_replies(self) -> bool:
         """Sync the log and send the queued replies. Returns whether any were queued.
@@ -224,20 +293,20 @@ class Following:
             return False
         self._log.sync()
         replies, self._replies = self._replies, []
-        term = self._core.term()
+        term = self._engine.term()
         count = len(replies)
         for at, (peer, reply) in enumerate(replies):
             if reply.term != term:
                 continue
             if reply.success and at + 1 < count and replies[at + 1][0] == peer:
-                following = replies[at + 1][1]
-                if following.success and following.next_index >= reply.next_index:
+                next_reply = replies[at + 1][1]
+                if next_reply.success and next_reply.next_index >= reply.next_index:
                     continue
             self._send(peer, reply)
         return True
 
 
-def _up_to_beginning(message: m.Append) -> m.Append:
+def _up_to_term_start(message: m.Append) -> m.Append:
     """Drop the entries after the first one of the leader's term, or return ``message`` itself."""
     count = 0 if message.prev_term == message.term else bisect_left(message.terms, message.term) + 1
     if count >= len(message.terms):
@@ -252,7 +321,7 @@ def _up_to_beginning(message: m.Append) -> m.Append:
     )
 
 
-def _core_append(
+def _engine_append(
     message: m.Append, prev_index: int, prev_term: int, commands: Collection[bytes]
 ) -> dict[str, object]:
     """Convert an append to PySyncObj's format.

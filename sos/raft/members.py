@@ -157,12 +157,12 @@ class ListHistory:
         return (self.base, *(members for _, members in self._appended))
 
     @property
-    def in_force_index(self) -> int:
+    def effective_index(self) -> int:
         """The index of the effective list's entry, or the applied index of the base list."""
         return self._appended[-1][0] if self._appended else self.base_index
 
     def append(self, index: int, members: MemberList) -> None:
-        assert index > self.in_force_index
+        assert index > self.effective_index
         self._appended.append((index, members))
 
     def truncate_from(self, index: int) -> bool:

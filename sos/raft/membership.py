@@ -9,7 +9,7 @@ from sos.raft import messages as m
 from sos.raft.api import Log, NodeId
 from sos.raft.engine import COMMAND, SosRaft
 from sos.raft.members import ListHistory, MemberList, check_change
-from sos.raft.replication import Feed
+from sos.raft.replication import Replicator
 
 SCAN_ENTRIES: Final = 4096
 
@@ -21,21 +21,21 @@ class Membership:
         self,
         *,
         self_id: NodeId,
-        core: SosRaft,
-        feed: Feed,
+        engine: SosRaft,
+        replicator: Replicator,
         applied_index: int,
         members: MemberList,
         recovered: MemberList | None = None,
     ) -> None:
         self.self_id = self_id
-        self._core = core
-        self._feed = feed
+        self._engine = engine
+        self._feed = replicator
         self._lists = ListHistory(base_index=applied_index, base=members, recovered=recovered)
         self._learners: frozenset[NodeId] = frozenset()
         # Maps each removed member to the index of the list that removed it.
         self._departing: dict[NodeId, int] = {}
         self.voters: frozenset[NodeId] = self._lists.in_force.nodes
-        self._use()
+        self._propagate()
 
     @property
     def in_force(self) -> MemberList:
@@ -58,34 +58,34 @@ class Membership:
         return self._learners
 
     @property
-    def self_votes(self) -> bool:
+    def is_voter(self) -> bool:
         return self.self_id in self.voters
 
     @property
-    def is_newcomer(self) -> bool:
+    def is_joining(self) -> bool:
         """Whether this node has not yet applied the list that makes it a member."""
         return self.self_id not in self._lists.base.nodes
 
     def connected_voters(self) -> list[NodeId]:
         """Return the other voters that are connected, sorted."""
         voters = self.voters - {self.self_id}
-        return sorted(node for node in voters if self._core.is_connected(node))
+        return sorted(node for node in voters if self._engine.is_connected(node))
 
     def can_spare(self, peer: NodeId) -> bool:
         """Whether a quorum is connected without ``peer``."""
         present = {self.self_id, *self.connected_voters()} & self.voters - {peer}
         return 2 * len(present) > len(self.voters)
 
-    def is_fed(self, peer: NodeId) -> bool:
+    def is_replication_target(self, peer: NodeId) -> bool:
         """Whether a leader replicates to ``peer`` and accepts its replies."""
         if peer in self._learners or peer in self._departing:
             return True
         return peer != self.self_id and peer in self.voters
 
-    def fed_peers(self) -> list[NodeId]:
+    def replication_targets(self) -> list[NodeId]:
         """Return the connected replication targets, sorted."""
         peers = self.voters | self._learners | self._departing.keys()
-        return sorted(n for n in peers if n != self.self_id and self._core.is_connected(n))
+        return sorted(n for n in peers if n != self.self_id and self._engine.is_connected(n))
 
     # --- the log ----------------------------------------------------------------------------------
     def scan(self, log: Log, first: int, batch_bytes: int) -> None:
@@ -100,12 +100,12 @@ class Membership:
         for at, command in enumerate(commands):
             if command[:2] == COMMAND + m.MEMBERS_BYTE:
                 self._lists.append(first + at, m.decode_members(command[1:]))
-                self._use()
+                self._propagate()
 
-    def cut_from(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Drop the member lists from ``index`` on, because the log was truncated there."""
         if self._lists.truncate_from(index):
-            self._use()
+            self._propagate()
 
     def applied(self, index: int) -> None:
         self._lists.applied(index)
@@ -113,7 +113,7 @@ class Membership:
     def reset(self, index: int, members: MemberList) -> None:
         """Adopt the member list of a snapshot at ``index``."""
         self._lists.reset(index, members)
-        self._use()
+        self._propagate()
 
     # --- on the leader ----------------------------------------------------------------------------
     def append_own(self, index: int, payload: bytes) -> bool:
@@ -124,8 +124,8 @@ class Membership:
             lists.in_force,
             proposed,
             leader=self.self_id,
-            own_term_committed=self._core.own_term_committed(),
-            last_list_committed=lists.in_force_index <= self._core.commit_index(),
+            own_term_committed=self._engine.own_term_committed(),
+            last_list_committed=lists.effective_index <= self._engine.commit_index(),
             must_record=lists.unrecorded is not None,
         )
         if refusal is not None:
@@ -133,32 +133,32 @@ class Membership:
         for node in self.voters - proposed.nodes:
             self._departing[node] = index
         lists.append(index, proposed)
-        self._use()
+        self._propagate()
         return True
 
     def set_learners(self, nodes: Collection[NodeId]) -> None:
         self._learners = frozenset(nodes) - {self.self_id}
-        self._use()
+        self._propagate()
 
     def before_leading(self) -> None:
         """Forget the departing members from an earlier term as leader."""
         self._departing.clear()
-        self._use()
+        self._propagate()
 
-    def see_out(self) -> bool:
+    def release_departing(self) -> bool:
         """Send each removed member the committed list that removes it, and nothing after that.
 
         A removed member that received the list before it committed could have the longest log and
         block every election. Returns whether there is something to send.
         """
-        commit_index = self._core.commit_index()
+        commit_index = self._engine.commit_index()
         is_due = False
         for node, index in list(self._departing.items()):
             if index > commit_index:
                 continue
-            if self._core.match_index(node) >= index or not self._core.is_connected(node):
+            if self._engine.match_index(node) >= index or not self._engine.is_connected(node):
                 del self._departing[node]
-                self._use()
+                self._propagate()
             else:
                 self._feed.set_limit(node, index)
                 is_due = True
@@ -166,15 +166,15 @@ class Membership:
 
     def leads_with_quorum(self, silent_s: float) -> bool:
         """Whether this leader heard from a majority within ``silent_s``."""
-        if not self._core.is_leader():
+        if not self._engine.is_leader():
             return False
         voters = self.voters - {self.self_id}
-        heard = sum(1 for node in voters if self._core.heard_s_ago(node) < silent_s)
+        heard = sum(1 for node in voters if self._engine.heard_s_ago(node) < silent_s)
         return (heard + 1) * 2 > len(voters) + 1
 
-    def _use(self) -> None:
+    def _propagate(self) -> None:
         self.voters = self._lists.in_force.nodes
         for node in [node for node in self._departing if node in self.voters]:
             del self._departing[node]  # The node is a member again.
-        self._core.set_peers(self.voters, self._learners | frozenset(self._departing))
+        self._engine.set_peers(self.voters, self._learners | frozenset(self._departing))
         self._feed.set_limits({node: index - 1 for node, index in self._departing.items()})

@@ -255,14 +255,14 @@ def _decode_append(fields: list[Any]) -> Append:
             raise MessageRefused("not a command")
     if type(terms) is int:
         if not prev_term <= terms <= term:
-            raise MessageRefused("terms fall along the log")
+            raise MessageRefused("entry terms are out of order")
         return Append(term, commit_index, prev_index, prev_term, [terms] * len(commands), commands)
     if type(terms) is not list or len(terms) != len(commands):
         raise MessageRefused("terms do not match commands")
     last = prev_term
     for entry_term in terms:
         if type(entry_term) is not int or not last <= entry_term <= term:
-            raise MessageRefused("terms fall along the log")
+            raise MessageRefused("entry terms are out of order")
         last = entry_term
     return Append(term, commit_index, prev_index, prev_term, terms, commands)
 
@@ -322,7 +322,7 @@ def decode_members(payload: bytes) -> MemberList:
     members = tuple(_decode_member(row) for row in rows)
     names = [member.node for member in members]
     if names != sorted(names) or len({member.name for member in members}) != len(members):
-        raise MessageRefused("members out of order or doubled")
+        raise MessageRefused("members are unsorted or duplicated")
     return MemberList(members=members, epoch=epoch)
 
 

@@ -36,15 +36,15 @@ from sos.raft.api import (
     RefusedReason,
     StateMachine,
 )
-from sos.raft.apply import Applying
-from sos.raft.barriers import Barriers
-from sos.raft.election import Candidacy
+from sos.raft.apply import Applier
+from sos.raft.election import Election
 from sos.raft.engine import SosRaft, check_library
-from sos.raft.follower import Following
+from sos.raft.follower import Follower
 from sos.raft.members import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
-from sos.raft.replication import Feed
+from sos.raft.read_index import ReadIndex
+from sos.raft.replication import Replicator
 from sos.raft.snapshot import (
     InstallDecision,
     SnapshotPoint,
@@ -100,18 +100,18 @@ class RaftNode:
         self._machine = machine
         self._links = links
         self._clock = clock
-        self._feed_due = False
+        self._replication_due = False
         self._sweep_at_s = clock.monotonic()
         self._awake = False
         # The target of a leadership transfer. None selects the first peer that is up to date.
-        self._heir: NodeId | None = None
+        self._transfer_target: NodeId | None = None
 
         check_library()
         applied = machine.applied()
         if must_finish_install(journal, applied, installed_at):
             assert installed_at is not None
             _finish_install(journal, installed_at)
-        core = self._core = SosRaft(
+        engine = self._engine = SosRaft(
             self_id=self_id,
             journal=journal,
             hooks=self,
@@ -121,15 +121,15 @@ class RaftNode:
         )
         check_attached(journal, applied)
         noted = min(journal.getRaftCommitIndex(), journal.last_index)
-        core.start_at(applied[0], max(applied[0], noted))
+        engine.start_at(applied[0], max(applied[0], noted))
         self._make_parts(members, recovered, ids)
         self._membership.scan(journal, applied[0] + 1, settings.batch_bytes)
         journal.sync()
 
     def _make_parts(self, members: MemberList, recovered: MemberList | None, ids: IdSource) -> None:
-        core, log, clock, settings = self._core, self._log, self._clock, self._settings
-        self._feed = Feed(
-            core=core,
+        engine, log, clock, settings = self._engine, self._log, self._clock, self._settings
+        self._feed = Replicator(
+            engine=engine,
             log=log,
             send=self._links.send,
             clock=clock,
@@ -139,33 +139,33 @@ class RaftNode:
         )
         self._membership = membership = Membership(
             self_id=self.self_id,
-            core=core,
-            feed=self._feed,
-            applied_index=core.applied_index(),
+            engine=engine,
+            replicator=self._feed,
+            applied_index=engine.applied_index(),
             members=members,
             recovered=recovered,
         )
-        self._candidacy = Candidacy(
+        self._candidacy = Election(
             may_elect=lambda index, term: self.may_elect(index, term),
-            core=core,
+            engine=engine,
             log=log,
             membership=membership,
             send=self._send,
             clock=clock,
             settings=settings,
         )
-        self._following = Following(
-            core=core,
+        self._follower = Follower(
+            engine=engine,
             log=log,
             membership=membership,
-            candidacy=self._candidacy,
+            election=self._candidacy,
             send=self._send,
         )
         self._proposals = Proposals(
-            core=core, log=log, membership=membership, clock=clock, settings=settings
+            engine=engine, log=log, membership=membership, clock=clock, settings=settings
         )
-        self._applying = Applying(
-            core=core,
+        self._applier = Applier(
+            engine=engine,
             log=log,
             machine=self._machine,
             membership=membership,
@@ -174,11 +174,11 @@ class RaftNode:
             settings=settings,
             wake=self._wake,
             flush_results=self._flush_results,
-            has_room=lambda: self.has_apply_room(),
-            is_laborious=lambda payload: self.is_laborious(payload),
+            has_space=lambda: self.has_apply_room(),
+            is_slow_to_apply=lambda payload: self.is_laborious(payload),
         )
-        self._barriers = Barriers(
-            core=core,
+        self._read_index = ReadIndex(
+            engine=engine,
             membership=membership,
             send=self._send,
             clock=clock,
@@ -194,24 +194,24 @@ class RaftNode:
         """A routing hint only: a partitioned leader reports True for a while. Reads use
         ``barrier``.
         """
-        return self._core.is_leader()
+        return self._engine.is_leader()
 
     @property
     def leader(self) -> NodeId | None:
-        return self._core.leader()
+        return self._engine.leader()
 
     @property
     def leader_silent_s(self) -> float:
         """Seconds since this node last heard from a leader, or 0 on the leader."""
-        return 0.0 if self._core.is_leader() else self._candidacy.leader_silent_s
+        return 0.0 if self._engine.is_leader() else self._candidacy.leader_silent_s
 
     @property
     def term(self) -> int:
-        return self._core.term()
+        return self._engine.term()
 
     @property
     def commit_index(self) -> int:
-        return self._core.commit_index()
+        return self._engine.commit_index()
 
     @property
     def acknowledged_index(self) -> int | None:
@@ -219,11 +219,11 @@ class RaftNode:
 
         It is None unless this node is the leader and has committed an entry of its term.
         """
-        return self._core.commit_index() if self._core.own_term_committed() else None
+        return self._engine.commit_index() if self._engine.own_term_committed() else None
 
     @property
     def applied_index(self) -> int:
-        return self._core.applied_index()
+        return self._engine.applied_index()
 
     @property
     def last_applied(self) -> tuple[int, int]:
@@ -248,7 +248,7 @@ class RaftNode:
 
     def match_index(self, node: NodeId) -> int:
         """The highest index that ``node`` is known to hold durably. Valid only on the leader."""
-        return self._core.match_index(node)
+        return self._engine.match_index(node)
 
     def held_by(self, peer: NodeId) -> int:
         """The highest committed index that is known to be durable on ``peer``, or 0 if unknown.
@@ -256,33 +256,33 @@ class RaftNode:
         A follower knows this only of its leader, which announces a commit only after its own log is
         durable.
         """
-        commit_index = self._core.commit_index()
-        if self._core.is_leader():
-            return min(self._core.match_index(peer), commit_index)
-        return commit_index if peer == self._core.leader() else 0
+        commit_index = self._engine.commit_index()
+        if self._engine.is_leader():
+            return min(self._engine.match_index(peer), commit_index)
+        return commit_index if peer == self._engine.leader() else 0
 
     def forgot(self, peer: NodeId, index: int) -> None:
         """Record that the log of ``peer`` ends at ``index``, before entries that it acknowledged.
 
         If this node is the leader, it sends the missing entries again.
         """
-        if self._core.is_leader() and self._core.match_index(peer) > index:
-            self._core.forget_match(peer, index)
+        if self._engine.is_leader() and self._engine.match_index(peer) > index:
+            self._engine.forget_match(peer, index)
             self._feed.connected(peer)
-            self._feed_due = True
+            self._replication_due = True
             self._wake()
 
     @property
     def has_committed_own_term(self) -> bool:
         """Whether this node is the leader and has committed an entry of its term."""
-        return self._core.is_leader() and self._core.own_term_committed()
+        return self._engine.is_leader() and self._engine.own_term_committed()
 
     @property
     def may_change_members(self) -> bool:
         """Whether this leader has committed an entry of its term and applied the last member
         list.
         """
-        return self._core.own_term_committed() and self._membership.is_applied
+        return self._engine.own_term_committed() and self._membership.is_applied
 
     @property
     def list_to_record(self) -> MemberList | None:
@@ -303,15 +303,15 @@ class RaftNode:
 
     def peers(self) -> tuple[PeerStatus, ...]:
         """Return the status of the other members and the learners."""
-        core, leads, membership = self._core, self.is_leader, self._membership
+        engine, leads, membership = self._engine, self.is_leader, self._membership
         return tuple(
             PeerStatus(
                 node=node,
                 voter=node in membership.voters,
                 learner=node in membership.learners,
-                connected=core.is_connected(node),
-                match_index=core.match_index(node) if leads else None,
-                heard_s_ago=core.heard_s_ago(node) if leads else None,
+                connected=engine.is_connected(node),
+                match_index=engine.match_index(node) if leads else None,
+                heard_s_ago=engine.heard_s_ago(node) if leads else None,
             )
             for node in sorted((membership.voters | membership.learners) - {self.self_id})
         )
@@ -320,13 +320,13 @@ class RaftNode:
     def tick(self) -> None:
         """Run one tick. Call it every 20 ms and when the listener asks. Raises only FatalStop."""
         self._awake = False
-        self._guarded(self._turn)
+        self._guarded(self._tick)
 
     def begin(self) -> None:
         """Start taking part. In term 0 there was never a leader, so the first election comes
         early.
         """
-        if self._core.term() == 0:
+        if self._engine.term() == 0:
             self._candidacy.leader_is_gone()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
@@ -335,7 +335,7 @@ class RaftNode:
         ``done`` is called exactly once, possibly before this method returns. Raises: FatalStop.
         """
         try:
-            is_full = self._core.is_leader() and not self._has_entry_room()
+            is_full = self._engine.is_leader() and not self._has_entry_space()
         # Stop the process as a tick would. Otherwise the caller would wait for ``done`` forever.
         except OSError as error:
             raise FatalStop(f"raft: {error}", exit_code=EXIT_DISK) from error
@@ -353,13 +353,13 @@ class RaftNode:
         """
 
         def answered(index: int | None) -> None:
-            if index is not None and index > self._core.applied_index():
-                self._applying.want(index)
+            if index is not None and index > self._engine.applied_index():
+                self._applier.want(index)
                 self._wake()
             done(index)
 
-        self._barriers.add(answered)
-        self._guarded(self._barriers.turn)  # The request does not need to wait for the next tick.
+        self._read_index.add(answered)
+        self._guarded(self._read_index.tick)  # The request does not need to wait for the next tick.
 
     def send_app(self, peer: NodeId, payload: bytes) -> bool:
         """Send an application message, which is opaque to Raft. False means that it was not
@@ -377,10 +377,10 @@ class RaftNode:
         Proposals are held for at most one election timeout. Returns False if no suitable voter is
         connected. The transfer has succeeded when ``is_leader`` becomes False.
         """
-        heirs = self._membership.connected_voters()
-        if not self._core.is_leader() or not heirs or (to is not None and to not in heirs):
+        targets = self._membership.connected_voters()
+        if not self._engine.is_leader() or not targets or (to is not None and to not in targets):
             return False
-        self._heir = to
+        self._transfer_target = to
         self._proposals.held_until_s = self._clock.monotonic() + self._settings.election_s_max
         self._wake()
         return True
@@ -391,7 +391,7 @@ class RaftNode:
         The state machine must hold ``durable_index`` durably. Raises: FatalStop.
         """
         log = self._log
-        keep_from = min(durable_index, self._core.applied_index()) - 1
+        keep_from = min(durable_index, self._engine.applied_index()) - 1
         if keep_from > log.first_index:
             self._guarded(lambda: log.deleteEntriesTo(keep_from - log.first_index))
 
@@ -404,8 +404,8 @@ class RaftNode:
 
         Returns None if that index is not applied or the log no longer has its boundary entries.
         """
-        at = self._core.applied_index() if index is None else index
-        if at > self._core.applied_index() or at - 1 < self._log.first_index:
+        at = self._engine.applied_index() if index is None else index
+        if at > self._engine.applied_index() or at - 1 < self._log.first_index:
             return None
         before = self._log.read_entries(at - 1, 1, self._settings.batch_bytes)[0]
         last = self._log.read_entries(at, 1, self._settings.batch_bytes)[0]
@@ -420,12 +420,12 @@ class RaftNode:
         current state machine, and then the journal is reset. Proposals at or below the snapshot's
         index end as ``Unknown``. Raises: FatalStop.
         """
-        decision = decide_install(self._log, self._core.commit_index(), point)
-        if decision is InstallDecision.INSTALL and not self._has_entry_room():
+        decision = decide_install(self._log, self._engine.commit_index(), point)
+        if decision is InstallDecision.INSTALL and not self._has_entry_space():
             # Resetting the journal allocates a segment, and by then the swap cannot be undone.
             return InstallDecision.IGNORE
         if decision is InstallDecision.RAISE_COMMIT:
-            self._following.told_commit(point.index)
+            self._follower.note_leader_commit(point.index)
         elif decision is InstallDecision.INSTALL:
             self._guarded(lambda: self._install(point, members, swap))
         self._wake()
@@ -434,28 +434,28 @@ class RaftNode:
     def close(self) -> None:
         """Answer all pending proposals and barriers, and close the journal. Raises: FatalStop."""
         self._proposals.close()
-        self._barriers.close()
+        self._read_index.close()
         self._guarded(self._log.sync)
         self._guarded(self._log.close)
 
     # --- calls from the transport -----------------------------------------------------------------
     def on_connected(self, peer: NodeId) -> None:
         """Handle a new connection. Frames sent on an earlier connection may have been lost."""
-        self._core.use_clock()
-        self._core.set_connected(peer, True)
-        self._following.connected()
-        if self._core.is_leader() and self._membership.is_fed(peer):
+        self._engine.use_clock()
+        self._engine.set_connected(peer, True)
+        self._follower.connected()
+        if self._engine.is_leader() and self._membership.is_replication_target(peer):
             self._feed.connected(peer)
-            self._feed_due = True
+            self._replication_due = True
             self._wake()
 
     def on_disconnected(self, peer: NodeId) -> None:
         """Handle the loss of the connection to ``peer``."""
-        self._core.use_clock()
-        self._core.set_connected(peer, False)
-        if peer == self._core.leader():
+        self._engine.use_clock()
+        self._engine.set_connected(peer, False)
+        if peer == self._engine.leader():
             self._candidacy.leader_is_gone()
-            self._barriers.leader_is_gone()
+            self._read_index.leader_is_gone()
 
     def on_frame(self, peer: NodeId, frame: bytes) -> None:
         """Handle one frame. Raises: MessageRefused (close the connection), FatalStop."""
@@ -463,51 +463,51 @@ class RaftNode:
         self._guarded(lambda: self._receive(peer, message))
 
     # --- the tick ---------------------------------------------------------------------------------
-    def _turn(self) -> None:
-        core, log = self._core, self._log
+    def _tick(self) -> None:
+        engine, log = self._engine, self._log
         self._links.flush()  # Replies queued since the last tick must not wait for this one.
-        self._candidacy.turn()
+        self._candidacy.tick()
         if self._proposals.are_queued and self._proposals.take():
             self.send_appends()  # PySyncObj would wait for its next heartbeat.
             self._links.flush()  # Send before the local sync blocks this thread.
-        if self._following.flush_replies():
+        if self._follower.flush_replies():
             self._links.flush()  # An acknowledgement must not wait for apply.
-        self._following.advance_commit()
-        core.library_tick()
-        if core.is_leader():
+        self._follower.advance_commit()
+        engine.library_tick()
+        if engine.is_leader():
             self._lead()
         else:
             self._proposals.refuse_queued()
-        self._barriers.turn()
+        self._read_index.tick()
         log.sync()  # The leader syncs its log while the followers write theirs.
-        self._following.flush_replies()
+        self._follower.flush_replies()
         now = self._clock.monotonic()
         if now >= self._sweep_at_s:
             self._sweep_at_s = now + SWEEP_S
             self._proposals.sweep(now)
-            self._barriers.sweep(now)
+            self._read_index.sweep(now)
 
     def _lead(self) -> None:
-        if self._feed_due:
-            self._feed_due = False
-            for peer in self._membership.fed_peers():
-                self._feed_on(self._feed.catch_up(peer))
+        if self._replication_due:
+            self._replication_due = False
+            for peer in self._membership.replication_targets():
+                self._schedule_replication(self._feed.catch_up(peer))
         if self._proposals.are_held:
-            self._hand_over()
-        if self._membership.see_out():
-            self._feed_due = True
+            self._request_transfer()
+        if self._membership.release_departing():
+            self._replication_due = True
 
-    def _hand_over(self) -> None:
+    def _request_transfer(self) -> None:
         last = self._log.last_index
         for peer in self._membership.connected_voters():
-            if self._core.match_index(peer) == last and self._heir in (None, peer):
-                self._send(peer, m.Transfer(self._core.term()))
+            if self._engine.match_index(peer) == last and self._transfer_target in (None, peer):
+                self._send(peer, m.Transfer(self._engine.term()))
                 return
 
     # --- hooks that the engine calls --------------------------------------------------------------
     def may_campaign(self) -> bool:
-        has_room = self.room_bytes() >= self._settings.vote_room_bytes
-        return has_room and self._candidacy.may_campaign()
+        has_space = self.room_bytes() >= self._settings.vote_room_bytes
+        return has_space and self._candidacy.may_campaign()
 
     def before_leading(self) -> None:
         """Discard the state left from an earlier term as leader."""
@@ -516,28 +516,28 @@ class RaftNode:
 
     def send_appends(self) -> None:
         """Send entries or a heartbeat to every connected replication target."""
-        self._core.next_heartbeat_in(self._settings.heartbeat_s)
-        for peer in self._membership.fed_peers():
-            self._feed_on(self._feed.send_to(peer))
+        self._engine.next_heartbeat_in(self._settings.heartbeat_s)
+        for peer in self._membership.replication_targets():
+            self._schedule_replication(self._feed.send_to(peer))
 
-    def _feed_on(self, due_in_s: float | None) -> None:
+    def _schedule_replication(self, due_in_s: float | None) -> None:
         """Schedule a tick for when the next append is due."""
         if due_in_s is None:
             return
-        self._feed_due = True
+        self._replication_due = True
         if due_in_s:
             self.wake_after(due_in_s)
         else:
             self._wake()
 
     def apply_committed(self) -> bool:
-        return self._applying.turn()
+        return self._applier.tick()
 
     def _flush_results(self) -> None:
         self.flush_results()
         self._links.flush()
 
-    def core_send(self, node: NodeId, message: Mapping[str, object]) -> None:
+    def send_from_engine(self, node: NodeId, message: Mapping[str, object]) -> None:
         """Send a message that PySyncObj produced. Append replies are held until the log is
         synced.
         """
@@ -547,53 +547,53 @@ class RaftNode:
             assert isinstance(next_index, int)
             assert isinstance(success, bool)
             reset = bool(message["reset"])
-            self._following.reply_of_core(node, next_index, reset=reset, success=success)
+            self._follower.reply_from_engine(node, next_index, reset=reset, success=success)
         elif kind == "request_vote":
-            if self._core.is_connected(node):
+            if self._engine.is_connected(node):
                 log_term, log_index = self._candidacy.log_end()
-                self._send(node, m.RequestVote(self._core.term(), log_index, log_term))
+                self._send(node, m.RequestVote(self._engine.term(), log_index, log_term))
         elif kind == "response_vote":
-            self._send(node, m.Vote(self._core.term()))
+            self._send(node, m.Vote(self._engine.term()))
         else:
-            raise FatalStop(f"raft: the core sends {kind}", exit_code=EXIT_BUG)
+            raise FatalStop(f"raft: unexpected message from PySyncObj: {kind}", exit_code=EXIT_BUG)
 
     # --- incoming messages ------------------------------------------------------------------------
     def _receive(self, peer: NodeId, message: m.Message) -> None:
-        core = self._core
-        if self._lacks_vote_room(message):
+        engine = self._engine
+        if self._lacks_vote_space(message):
             return  # Drop the message, as the network might have.
         match message:
             case m.App():
                 self.on_app(peer, message.payload)
                 return
-            case m.Append() if not self._has_entry_room():
+            case m.Append() if not self._has_entry_space():
                 spare_bytes = self.room_bytes() - self._settings.vote_room_bytes
-                self._following.on_append_when_full(peer, message, spare_bytes=spare_bytes)
-            case m.NeedSnapshot() if not self._has_entry_room():
-                self._following.only_hear(peer, message.term)
+                self._follower.on_append_when_full(peer, message, spare_bytes=spare_bytes)
+            case m.NeedSnapshot() if not self._has_entry_space():
+                self._follower.treat_as_heartbeat(peer, message.term)
             case m.Append():
-                self._following.on_append(peer, message)
+                self._follower.on_append(peer, message)
             case m.AppendReply():
                 self._on_append_reply(peer, message)
             case m.ReadAsk():
-                is_current = message.term == core.term()
-                self._send(peer, m.ReadAnswer(message.seq, core.term(), is_current))
+                is_current = message.term == engine.term()
+                self._send(peer, m.ReadAnswer(message.seq, engine.term(), is_current))
                 return
             case m.ReadAnswer():
-                if message.term <= core.term():
-                    self._barriers.confirmed_by(peer, message)
+                if message.term <= engine.term():
+                    self._read_index.confirmed_by(peer, message)
                     return
                 self._adopt(peer, message.term)
             case m.BarrierAsk():
-                self._barriers.asked_by(peer, message)
+                self._read_index.asked_by(peer, message)
                 return
             case m.BarrierAnswer():
-                commits = self._following.on_barrier_answer(message)
-                self._barriers.answered(message)
+                commits = self._follower.on_barrier_answer(message)
+                self._read_index.answered(message)
                 if not commits:
                     return
             case m.NeedSnapshot():
-                if self._following.on_need_snapshot(peer, message):
+                if self._follower.on_need_snapshot(peer, message):
                     self.on_need_snapshot(peer, message.first_index)
             case m.RequestVote():
                 self._candidacy.on_request(peer, message)
@@ -611,10 +611,10 @@ class RaftNode:
                 assert_never(message)
         self._wake()
 
-    def _has_entry_room(self) -> bool:
+    def _has_entry_space(self) -> bool:
         return self.room_bytes() >= self._settings.entry_room_bytes
 
-    def _lacks_vote_room(self, message: m.Message) -> bool:
+    def _lacks_vote_space(self, message: m.Message) -> bool:
         """Whether ``message`` may require writing a term or vote while the disk has no space for
         it.
         """
@@ -624,21 +624,25 @@ class RaftNode:
             case m.RequestVote() | m.Vote() | m.PreVoteOk() | m.Transfer() | m.NewerTerm():
                 wants = True
             case m.Append() | m.AppendReply() | m.ReadAnswer() | m.NeedSnapshot():
-                wants = message.term > self._core.term()
+                wants = message.term > self._engine.term()
             case _:
                 assert_never(message)
         return wants and self.room_bytes() < self._settings.vote_room_bytes
 
     def _on_append_reply(self, peer: NodeId, reply: m.AppendReply) -> None:
-        core = self._core
+        engine = self._engine
         self._adopt(peer, reply.term)
-        if reply.term == core.term() and core.is_leader() and self._membership.is_fed(peer):
-            self._feed_due |= self._feed.replied(peer, reply)
+        if (
+            reply.term == engine.term()
+            and engine.is_leader()
+            and self._membership.is_replication_target(peer)
+        ):
+            self._replication_due |= self._feed.replied(peer, reply)
 
     def _adopt(self, peer: NodeId, term: int) -> None:
         """Step down into ``term`` if it is higher than the current term."""
-        if term > self._core.term():
-            self._core.adopt_term(peer, term)
+        if term > self._engine.term():
+            self._engine.adopt_term(peer, term)
 
     # --- helpers ----------------------------------------------------------------------------------
     def _install(self, point: SnapshotPoint, members: MemberList, swap: Callable[[], None]) -> None:
@@ -648,16 +652,16 @@ class RaftNode:
         swap()
         assert self._machine.applied() == (point.index, point.term)
         self._log.reset_to(list(point.entries))
-        self._core.start_at(point.index, point.index)
+        self._engine.start_at(point.index, point.index)
         self._membership.reset(point.index, members)
         self._proposals.skipped_to(point.index)
-        self._following.installed(point.index)
+        self._follower.installed(point.index)
 
     def _guarded(self, action: Callable[[], None]) -> None:
         """Run ``action`` and turn every exception into FatalStop, so that replicas cannot
         diverge.
         """
-        self._core.use_clock()
+        self._engine.use_clock()
         try:
             action()
         except FatalStop:

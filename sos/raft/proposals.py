@@ -41,13 +41,13 @@ class Proposals:
     def __init__(
         self,
         *,
-        core: SosRaft,
+        engine: SosRaft,
         log: Log,
         membership: Membership,
         clock: Clock,
         settings: RaftSettings,
     ) -> None:
-        self._core = core
+        self._engine = engine
         self._log = log
         self._membership = membership
         self._clock = clock
@@ -69,7 +69,7 @@ class Proposals:
         """Queue ``payload``. Returns False if it was refused at once."""
         assert payload[0] in PROPOSED_KINDS
         hit("raft.propose.before")
-        if not self._core.is_leader():
+        if not self._engine.is_leader():
             done(Refused(reason=RefusedReason.NOT_LEADER))
             return False
         if len(self._queue) >= self._settings.proposals_max:
@@ -80,16 +80,16 @@ class Proposals:
 
     def take(self) -> bool:
         """Append the queued proposals to the log. Returns True if there are new entries to send."""
-        core, log, queue = self._core, self._log, self._queue
-        if not core.is_leader():
+        engine, log, queue = self._engine, self._log, self._queue
+        if not engine.is_leader():
             self.refuse_queued()
             return False
         now = self._clock.monotonic()
         if self.held_until_s > now:
             return False
-        term = core.term()
+        term = engine.term()
         deadline_s = now + self._settings.commit_s_max
-        room = core.commit_index() + self._settings.uncommitted_entries_max - log.last_index
+        room = engine.commit_index() + self._settings.uncommitted_entries_max - log.last_index
         is_new = False
         while queue and room > 0:
             payload, done = queue.popleft()

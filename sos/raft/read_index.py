@@ -14,7 +14,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
+
+from sos.base.clock import Clock
+from sos.raft import messages as m
+from sos.raft.api import BarrierDone, RaftSettings
+from sos.raft.engine import SosRaft
+from sos.raft.membership import Membership
+
+RETRY_S: Final = 0.25  # An unanswered request or round is repeated after this time.
+PAUSE_S: Final = 0.02
 
 Waiter = TypeVar("Waiter")
 
@@ -36,7 +45,7 @@ class ReadRounds(Generic[Waiter]):
     # Starts at a random value, so that a reply to a round from before a restart cannot match.
     seq: int
     # After this long without a quorum, the round is repeated or the next one starts.
-    again_s: float
+    retry_s: float
     _waiting: list[Waiter] = field(default_factory=list)
     _rounds: list[_Round[Waiter]] = field(default_factory=list)
 
@@ -48,7 +57,7 @@ class ReadRounds(Generic[Waiter]):
 
         New waiters get a new round. Without new waiters, the last round is repeated.
         """
-        if self.idle or (self._rounds and now_s - self._rounds[-1].asked_s < self.again_s):
+        if self.idle or (self._rounds and now_s - self._rounds[-1].asked_s < self.retry_s):
             return None
         if not self._waiting:
             self._rounds[-1].asked_s = now_s
@@ -128,17 +137,17 @@ class RemoteBarrier:
 
 
 @dataclass(slots=True)
-class BarrierQuestions:
+class ReadIndexRequests:
     """A follower's read index requests. One request at a time serves all waiters."""
 
     seq: int  # Starts at a random value, as in ``ReadRounds``.
-    again_s: float
+    retry_s: float
     pause_s: float  # The delay after a rejection, which keeps retries from spinning.
     _waiting: list[LocalBarrier] = field(default_factory=list)
     # Each waiter with the number of the first request that was sent after it arrived.
     _asked: list[tuple[int, LocalBarrier]] = field(default_factory=list)
     _not_before_s: float = float("-inf")
-    _again_at_s: float = float("inf")
+    _retry_at_s: float = float("inf")
     _term: int = 0  # The term of the leader that the requests go to.
 
     def add(self, waiter: LocalBarrier) -> None:
@@ -154,13 +163,13 @@ class BarrierQuestions:
             self._term, self._not_before_s = term, float("-inf")
             self.put_back()
 
-    def next_question(self, *, now_s: float) -> int | None:
+    def next_request(self, *, now_s: float) -> int | None:
         """Return the number of the request to send now, or None while a recent one is in flight."""
-        if self.idle or now_s < self._not_before_s or (self._asked and now_s < self._again_at_s):
+        if self.idle or now_s < self._not_before_s or (self._asked and now_s < self._retry_at_s):
             return None
         self.seq += 1
         self._asked += [(self.seq, waiter) for waiter in self._waiting]
-        self._waiting, self._again_at_s = [], now_s + self.again_s
+        self._waiting, self._retry_at_s = [], now_s + self.retry_s
         return self.seq
 
     def answered(self, seq: int) -> list[LocalBarrier]:
@@ -202,3 +211,137 @@ class BarrierQuestions:
 
     def _all(self) -> list[LocalBarrier]:
         return [waiter for _, waiter in self._asked] + self._waiting
+
+
+class ReadIndex:
+    """Serves read barriers. Each caller is answered once: with an index, or with None on
+    timeout.
+    """
+
+    def __init__(
+        self,
+        *,
+        engine: SosRaft,
+        membership: Membership,
+        send: m.Send,
+        clock: Clock,
+        settings: RaftSettings,
+        first_seq: int,
+    ) -> None:
+        self._engine = engine
+        self._membership = membership
+        self._send = send
+        self._clock = clock
+        self._settings = settings
+        self._rounds: ReadRounds[LocalBarrier | RemoteBarrier] = ReadRounds(
+            seq=first_seq, retry_s=RETRY_S
+        )
+        self._requests = ReadIndexRequests(seq=first_seq, retry_s=RETRY_S, pause_s=PAUSE_S)
+
+    @property
+    def are_waiting(self) -> bool:
+        return not (self._requests.idle and self._rounds.idle)
+
+    def add(self, done: BarrierDone) -> None:
+        deadline_s = self._clock.monotonic() + self._settings.barrier_s_max
+        self._requests.add(LocalBarrier(done, deadline_s))
+
+    def tick(self) -> None:
+        """Send the requests that are due, and answer the barriers that are confirmed."""
+        if not self.are_waiting:
+            return
+        engine, requests, rounds = self._engine, self._requests, self._rounds
+        if engine.is_leader():
+            for waiter in requests.take_all():
+                rounds.add(waiter)
+            self._advance_rounds()
+            return
+        for stranded in rounds.take_all():
+            if isinstance(stranded, LocalBarrier):
+                requests.add(stranded)
+            else:
+                self._send(stranded.node, m.BarrierAnswer(stranded.seq, engine.term(), 0))
+        leader = engine.leader()
+        if leader is not None and engine.is_connected(leader):
+            requests.follow(engine.term())
+            seq = requests.next_request(now_s=self._clock.monotonic())
+            if seq is not None:
+                self._send(leader, m.BarrierAsk(seq, engine.term()))
+
+    def _advance_rounds(self) -> None:
+        """On the leader, start a round if one is due and finish the rounds that a quorum
+        confirmed.
+        """
+        # Finish rounds first: the next round cannot start before that, and no further reply may
+        # arrive to trigger it.
+        self._answer_confirmed()
+        engine, rounds = self._engine, self._rounds
+        term = engine.term()
+        # Until an entry of this term commits, acknowledged entries may lie above the commit index.
+        if engine.own_term_committed():
+            seq = rounds.begin(
+                now_s=self._clock.monotonic(), term=term, commit_index=engine.commit_index()
+            )
+            if seq is not None:
+                for peer in self._membership.connected_voters():
+                    self._send(peer, m.ReadAsk(seq, term))
+        self._answer_confirmed()
+
+    def _answer_confirmed(self) -> None:
+        term, membership = self._engine.term(), self._membership
+        for index, waiters in self._rounds.finished(
+            term=term, voters=membership.voters, self_node=membership.self_id
+        ):
+            for waiter in waiters:
+                if isinstance(waiter, LocalBarrier):
+                    waiter.done(index)
+                else:
+                    self._send(waiter.node, m.BarrierAnswer(waiter.seq, term, index))
+
+    def confirmed_by(self, peer: str, answer: m.ReadAnswer) -> None:
+        """Count a peer's confirmation that it is still in this leader's term."""
+        if answer.is_current and answer.term == self._engine.term() and self._engine.is_leader():
+            self._rounds.answered(peer, answer.seq, answer.term)
+            self._advance_rounds()
+
+    def asked_by(self, peer: str, ask: m.BarrierAsk) -> None:
+        """Handle a follower's request, which itself confirms the term and may complete a quorum."""
+        engine, membership = self._engine, self._membership
+        if engine.own_term_committed() and self._rounds.is_confirmed(
+            ask.term == engine.term(), {peer}, membership.voters, membership.self_id
+        ):
+            self._send(peer, m.BarrierAnswer(ask.seq, ask.term, engine.commit_index()))
+            return
+        deadline_s = self._clock.monotonic() + self._settings.barrier_s_max
+        self._rounds.add(RemoteBarrier(peer, ask.seq, deadline_s))
+        self.tick()
+
+    def answered(self, answer: m.BarrierAnswer) -> None:
+        """Handle the leader's reply to this node's request."""
+        if answer.index == 0:
+            self._requests.unanswered(answer.seq, now_s=self._clock.monotonic())
+            return
+        for waiter in self._requests.answered(answer.seq):
+            waiter.done(answer.index)
+        self.tick()  # Barriers that arrived meanwhile share the next request.
+
+    def leader_is_gone(self) -> None:
+        self._requests.put_back()
+
+    def sweep(self, now: float) -> None:
+        """Fail the barriers whose deadline has passed."""
+        if not self.are_waiting:
+            return
+
+        def is_late(waiter: LocalBarrier | RemoteBarrier) -> bool:
+            return waiter.deadline_s <= now
+
+        for waiter in [*self._requests.drop(is_late), *self._rounds.drop(is_late)]:
+            if isinstance(waiter, LocalBarrier):
+                waiter.done(None)
+
+    def close(self) -> None:
+        """Fail all pending barriers."""
+        for waiter in [*self._rounds.take_all(), *self._requests.take_all()]:
+            if isinstance(waiter, LocalBarrier):
+                waiter.done(None)

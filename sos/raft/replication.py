@@ -25,11 +25,11 @@ class _Peer:
     """
 
     probing: bool = False
-    rests_until_s: float = 0.0  # No entries are sent before this time.
+    paused_until_s: float = 0.0  # No entries are sent before this time.
     # A learner has a longer pause, which ends early when the log reaches this index, so that the
     # learner still gains on the leader.
-    lingers_until_s: float = 0.0
-    lingers_until_index: int = 0
+    learner_pause_until_s: float = 0.0
+    learner_pause_until_index: int = 0
     unacked_bytes: int = 0
     # (last index, bytes) of each append in flight.
     sent: deque[tuple[int, int]] = field(default_factory=deque)
@@ -43,13 +43,13 @@ class _Peer:
             self.unacked_bytes -= self.sent.popleft()[1]
 
 
-class Feed:
+class Replicator:
     """Sends each peer the entries that it lacks. It has no part in elections or the commit rule."""
 
     def __init__(
         self,
         *,
-        core: SosRaft,
+        engine: SosRaft,
         log: Log,
         send: Callable[[NodeId, bytes], bool],
         clock: Clock,
@@ -58,7 +58,7 @@ class Feed:
         is_learner: Callable[[NodeId], bool],
     ) -> None:
         """``can_spare`` returns whether a quorum exists without a peer, which can then be paced."""
-        self._core = core
+        self._engine = engine
         self._clock = clock
         self._log = log
         self._send = send
@@ -77,7 +77,7 @@ class Feed:
 
     def set_limits(self, limits: dict[NodeId, int]) -> None:
         """Set the last index that each departing member may receive (see
-        ``Membership.see_out``).
+        ``Membership.release_departing``).
         """
         self._limits = limits
 
@@ -90,16 +90,16 @@ class Feed:
         state = self._peers.setdefault(peer, _Peer())
         state.clear()
         state.probing = True
-        match = self._core.match_index(peer)
+        match = self._engine.match_index(peer)
         if match:
-            self._core.set_next_index(peer, match + 1)
+            self._engine.set_next_index(peer, match + 1)
 
     def replied(self, peer: NodeId, reply: AppendReply) -> bool:
         """Handle a reply from the current term. Returns True if more can be sent now."""
-        core = self._core
+        engine = self._engine
         state = self._peers.setdefault(peer, _Peer())
-        next_before = core.next_index(peer)
-        core.receive(
+        next_before = engine.next_index(peer)
+        engine.receive(
             peer,
             {
                 "type": "next_node_idx",
@@ -110,31 +110,31 @@ class Feed:
         )
         if not reply.success and not reply.reset:
             return False  # The peer is alive but has no disk space for entries.
-        match = core.match_index(peer)
+        match = engine.match_index(peer)
         if reply.success:
             state.probing = False
             state.acked(match)
             # PySyncObj resets the next index to the acknowledged one, which would resend the
             # entries in flight.
-            core.set_next_index(peer, max(next_before, match + 1))
+            engine.set_next_index(peer, max(next_before, match + 1))
         elif reply.reset:
             state.probing = True
             state.clear()
-            core.set_next_index(
+            engine.set_next_index(
                 peer, max(match + 1, min(reply.next_index, self._log.last_index + 1))
             )
-        next_index = core.next_index(peer)
-        if next_index <= self._copied_to:
+        next_index = engine.next_index(peer)
+        if next_index <= self._snapshot_only_index:
             return False  # The peer needs a snapshot, and the heartbeats report that to it.
         return state.probing or next_index <= self._log.last_index
 
     def catch_up(self, peer: NodeId) -> float | None:
         """Like ``send_to``, but send nothing to a peer that is up to date and not being probed."""
-        is_behind = self._core.next_index(peer) <= self._log.last_index
+        is_behind = self._engine.next_index(peer) <= self._log.last_index
         state = self._peers.setdefault(peer, _Peer())
         if not state.probing and not is_behind:
             return None
-        return self._rest_s(state) or self.send_to(peer)
+        return self._pause_s(state) or self.send_to(peer)
 
     def send_to(self, peer: NodeId) -> float | None:
         """Send ``peer`` the next batch of entries that it lacks, or a heartbeat.
@@ -145,39 +145,39 @@ class Feed:
         Returns the seconds until the next batch is due, or None if the peer is up to date or must
         reply first.
         """
-        core, log, settings = self._core, self._log, self._settings
+        engine, log, settings = self._engine, self._log, self._settings
         state = self._peers.setdefault(peer, _Peer())
-        next_index = core.next_index(peer)
-        if next_index <= self._copied_to:
-            self._send(peer, encode(NeedSnapshot(core.term(), self._copied_to)))
+        next_index = engine.next_index(peer)
+        if next_index <= self._snapshot_only_index:
+            self._send(peer, encode(NeedSnapshot(engine.term(), self._snapshot_only_index)))
             return None
         stop = min(log.last_index, self._limits.get(peer, log.last_index)) + 1
         entries: list[Entry] = []
         room = settings.unacked_bytes_max - state.unacked_bytes
-        rest_s = self._rest_s(state)
-        if next_index < stop and room > 0 and not state.probing and not rest_s:
+        pause_s = self._pause_s(state)
+        if next_index < stop and room > 0 and not state.probing and not pause_s:
             entries = self._read(next_index, stop, min(room, settings.part_bytes))
         size_bytes = sum([len(entry[0]) for entry in entries])
         if size_bytes > room and state.unacked_bytes:
             entries = []  # The entry is larger than the rest of the window.
         if not self._send(peer, self._append_frame(next_index - 1, entries)) or not entries:
-            return rest_s or None
+            return pause_s or None
         next_index = entries[-1][1] + 1
-        core.set_next_index(peer, next_index)
+        engine.set_next_index(peer, next_index)
         state.sent.append((next_index - 1, size_bytes))
         state.unacked_bytes += size_bytes
         self.unacked_bytes_peak = max(self.unacked_bytes_peak, state.unacked_bytes)
         if next_index >= stop or state.unacked_bytes >= settings.unacked_bytes_max:
             return None
-        if core.match_index(peer) < core.commit_index() and self._can_spare(peer):
-            state.rests_until_s = self._clock.monotonic() + settings.part_rest_s
+        if engine.match_index(peer) < engine.commit_index() and self._can_spare(peer):
+            state.paused_until_s = self._clock.monotonic() + settings.part_rest_s
             if self._is_learner(peer):
-                state.lingers_until_s = self._clock.monotonic() + settings.learner_rest_s
-                state.lingers_until_index = log.last_index + len(entries) // 2
-        return self._rest_s(state)
+                state.learner_pause_until_s = self._clock.monotonic() + settings.learner_rest_s
+                state.learner_pause_until_index = log.last_index + len(entries) // 2
+        return self._pause_s(state)
 
     @property
-    def _copied_to(self) -> int:
+    def _snapshot_only_index(self) -> int:
         """The highest index that a peer can get only through a snapshot.
 
         It is normally the log's first index, because that entry has no predecessor to match
@@ -187,10 +187,10 @@ class Feed:
         first = self._log.first_index
         return first + 1 if first > 1 and self._log.term_at(first) == 0 else first
 
-    def _rest_s(self, state: _Peer) -> float:
-        until_s = state.rests_until_s
-        if self._log.last_index < state.lingers_until_index:
-            until_s = max(until_s, state.lingers_until_s)
+    def _pause_s(self, state: _Peer) -> float:
+        until_s = state.paused_until_s
+        if self._log.last_index < state.learner_pause_until_index:
+            until_s = max(until_s, state.learner_pause_until_s)
         left_s = until_s - self._clock.monotonic()
         return left_s if left_s > _ROUNDING_S else 0.0
 
@@ -199,8 +199,8 @@ class Feed:
 
     def _append_frame(self, prev_index: int, entries: Sequence[Entry]) -> bytes:
         """Encode an append. The last frame is cached for other peers at the same position."""
-        core = self._core
-        key = (core.term(), core.commit_index(), prev_index, len(entries))
+        engine = self._engine
+        key = (engine.term(), engine.commit_index(), prev_index, len(entries))
         if key != self._frame_key:
             commands = [entry[0] for entry in entries]
             terms = [entry[2] for entry in entries]

@@ -10,8 +10,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
-from sos.raft.api import LogDetached
-from sos.raft.append_check import LogView
+from sos.raft.api import LogDetached, LogView
 
 BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # (command, index, term)
 

@@ -1,4 +1,4 @@
-"""What strangers, and an authenticated node that lies, can do at the node port: nothing (faults.md 3.6, 85 to 87)."""
+"""Neither unauthenticated clients nor a misbehaving peer can harm a node through its node port."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ WAIT_S = 5.0
 
 
 class Raw:
-    """A client that speaks as much of the protocol as a test wants."""
+    """A client that runs as much of the node protocol as a test needs."""
 
     dialed: ClassVar[list[Raw]] = []
 
@@ -77,7 +77,7 @@ class Raw:
         await self.writer.drain()
 
     async def rest(self) -> bytes:
-        """Whatever the node still says until it closes."""
+        """Read everything that the node sends until it closes the connection."""
         try:
             async with asyncio.timeout(WAIT_S):
                 return await self.reader.read()
@@ -128,7 +128,7 @@ class Bomb:
 
 @asynccontextmanager
 async def _pair() -> AsyncIterator[tuple[Node, Node]]:
-    """Closed also when a test fails: uvloop would wait for their ports for ever."""
+    """Yield two connected nodes. They are always closed, or uvloop would wait for their ports."""
     settings = TransportSettings(unauthenticated_s_max=1.0)
     one, two = make_node("n1", settings=settings), make_node("n2", settings=settings)
     try:
@@ -143,7 +143,7 @@ async def _pair() -> AsyncIterator[tuple[Node, Node]]:
 
 
 async def _still_works(one: Node, two: Node) -> None:
-    """The peers were not disturbed: the same connection carries frames both ways."""
+    """Check that the peers' original connection still carries frames in both directions."""
     assert one.handler.events == [("+", two.id)]
     before = len(two.handler.frames)
     assert one.transport.send(two.id, b"still here")
@@ -165,7 +165,7 @@ async def _still_works(one: Node, two: Node) -> None:
     ids=["http", "zeros", "ones", "random", "2 GiB", "hello + junk", "version 9", "msgpack map"],
 )
 def test_garbage_is_closed_and_peers_go_on(garbage: bytes) -> None:
-    """faults.md 85, 86: closed before any payload is parsed; nothing else is disturbed."""
+    """The connection is closed before any payload is parsed, and peers are unaffected."""
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -180,7 +180,7 @@ def test_garbage_is_closed_and_peers_go_on(garbage: bytes) -> None:
 
 
 def test_a_pickle_runs_nowhere(tmp_path: Path) -> None:
-    """P20, pysyncobj.md D8: no pickle is reachable from the socket, before or after the handshake."""
+    """P20: nothing from the socket is unpickled, before or after the handshake."""
 
     async def scenario() -> None:
         async with _pair() as (one, _two):
@@ -201,7 +201,7 @@ def test_a_pickle_runs_nowhere(tmp_path: Path) -> None:
 
 
 def _check(frame: bytes) -> None:
-    """What the engine does with a frame first. Raises: MessageRefused."""
+    """Decode a frame as ``RaftNode`` does. Raises: MessageRefused."""
     decode(frame)
 
 
@@ -213,7 +213,7 @@ def _frames(keys: SessionKeys, channel: int, *payloads: bytes) -> bytes:
 
 
 def test_half_a_handshake_is_closed_in_time() -> None:
-    """faults.md 85: a socket that stops in the middle of any message is closed after a while."""
+    """A socket that stalls in the middle of any handshake message is closed after a timeout."""
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -229,7 +229,9 @@ def test_half_a_handshake_is_closed_in_time() -> None:
 
 
 def test_a_wrong_key_learns_nothing_but_that() -> None:
-    """P20: without the cluster key nothing is told: neither name, cluster nor members."""
+    """P20: a client without the cluster key learns neither the name, the cluster nor the
+    members.
+    """
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -250,7 +252,7 @@ def test_a_wrong_key_learns_nothing_but_that() -> None:
 
 
 def test_a_recorded_connection_cannot_be_replayed() -> None:
-    """faults.md 28: recorded Raft traffic replayed by a third host: dropped and counted, none accepted."""
+    """Raft traffic that a third host replays is dropped and counted."""
 
     async def scenario() -> None:
         async with _pair() as (one, _two):
@@ -273,7 +275,7 @@ def test_a_recorded_connection_cannot_be_replayed() -> None:
 
 
 def test_what_an_older_connection_still_delivers_is_dropped() -> None:
-    """faults.md 27: two living connections of one peer: only the newer counts, the old one's bytes are dropped."""
+    """Of two live connections from one peer, only the newer one delivers frames."""
 
     async def scenario() -> None:
         async with _pair() as (one, _two):
@@ -301,7 +303,7 @@ def test_what_an_older_connection_still_delivers_is_dropped() -> None:
 
 @pytest.mark.parametrize("what", ["replay", "length", "mac", "channel", "raft before formed"])
 def test_an_authenticated_node_that_lies_loses_its_connection(what: str) -> None:
-    """P10, P18: faults.md 87: replayed, overlong, forged and misplaced frames end that connection, and only that."""
+    """P10, P18: replayed, overlong, forged and misplaced frames close only their own connection."""
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -345,7 +347,7 @@ BOMBS = {
 @pytest.mark.parametrize("channel", [CHANNEL_RAFT, CHANNEL_FORMATION], ids=["raft", "formation"])
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS.keys())
 def test_msgpack_bombs_after_authentication(bomb: bytes, channel: int) -> None:
-    """faults.md 86: bombs from an authenticated peer end its connection; memory stays flat."""
+    """A msgpack bomb from an authenticated peer closes its connection and allocates little."""
 
     async def scenario() -> None:
         async with _pair() as (one, _two):
@@ -366,7 +368,7 @@ def test_msgpack_bombs_after_authentication(bomb: bytes, channel: int) -> None:
 
 
 class _FormationStub:
-    """Decodes as the formation does, and nothing else."""
+    """A formation handler that only decodes messages."""
 
     def on_connected(self, claim: Claim, /) -> None:
         del claim
@@ -379,7 +381,7 @@ class _FormationStub:
 
 
 def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
-    """faults.md 85, 86: 200 idle sockets; a legitimate peer still connects, memory and descriptors come back."""
+    """With 200 idle sockets a real peer still connects, and memory and descriptors are released."""
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -392,7 +394,7 @@ def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
                 sock.setblocking(False)
                 await asyncio.get_running_loop().sock_connect(sock, one.listener.getsockname())
                 idle.append(sock)
-            pending = one.transport._pending
+            pending = one.transport.connections.pending
             await until(lambda: len(pending) == 64, "so many wait, and no more")
             held = tracemalloc.get_traced_memory()[0] - before
             tracemalloc.stop()
@@ -416,7 +418,7 @@ def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
 
 
 def test_a_flood_from_one_host_does_not_push_out_a_peer_in_its_handshake() -> None:
-    """faults.md 86: the oldest gave way, and under a steady flood that is always the peer."""
+    """Evicting the oldest connection would always hit the real peer during a steady flood."""
 
     async def scenario() -> None:
         async with _pair() as (one, _):
@@ -437,7 +439,7 @@ def test_a_flood_from_one_host_does_not_push_out_a_peer_in_its_handshake() -> No
 
 
 def test_a_refused_peer_that_keeps_dialing_costs_no_descriptor() -> None:
-    """faults.md 29: no descriptor is lost, however often a connection is reset or refused."""
+    """No descriptor leaks, however often a connection is reset or refused."""
 
     async def scenario() -> None:
         async with _pair() as (one, two):
@@ -465,7 +467,7 @@ def test_a_refused_peer_that_keeps_dialing_costs_no_descriptor() -> None:
 
 
 def test_no_pickle_is_imported_by_the_transport() -> None:
-    """P20: no pickle is reachable from a socket: one would run what a stranger sends."""
+    """P20: unpickling data from a socket would run an attacker's code."""
     for name in ("handshake", "frames", "connection", "dialing", "transport"):
         module = sys.modules[f"sos.raft.{name}"]
         assert "pickle" not in vars(module)

@@ -1,4 +1,4 @@
-"""Formation over real sockets and real directories, in one process (protocols.md 2)."""
+"""Formation over real sockets and real directories, in one process."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ NAMES = ("n1", "n2", "n3")
 
 
 class PowerCut(FatalStop):
-    """Stands for a process that dies between two effects (it keeps its connections until it is stopped)."""
+    """Simulates a crash between two effects. The connections stay open until the node is
+    stopped.
+    """
 
     def __init__(self) -> None:
         super().__init__("cut", exit_code=1)
@@ -38,7 +40,7 @@ class PowerCut(FatalStop):
 
 @dataclass
 class Member:
-    """One node: its directory outlives ``stop``; its port is its own all the time."""
+    """One node, which keeps its directory and port across restarts."""
 
     path: Path
     name: str
@@ -171,7 +173,7 @@ async def _stop(*members: Member) -> None:
 
 
 def test_three_empty_nodes_form_one_cluster(tmp_path: Path) -> None:
-    """protocols.md 2: all agree on one record, then the same transport carries Raft."""
+    """All nodes agree on one record, and the same transport then carries Raft."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -189,7 +191,7 @@ def test_three_empty_nodes_form_one_cluster(tmp_path: Path) -> None:
 
 
 def test_a_cluster_of_one_forms_at_once_and_stays(tmp_path: Path) -> None:
-    """Design 3: one node alone is a cluster of one, by the same files."""
+    """A single node forms a cluster of one, with the same files as any cluster."""
 
     async def scenario() -> None:
         (member,) = _cluster(tmp_path, ("n1",))
@@ -204,7 +206,7 @@ def test_a_cluster_of_one_forms_at_once_and_stays(tmp_path: Path) -> None:
 
 
 def test_a_node_that_joins_never_founds(tmp_path: Path) -> None:
-    """Design 4: with `--join` alone it waits and says for what, and takes the record of the cluster that answers."""
+    """With only `--join`, a node reports what it waits for and adopts the cluster that answers."""
 
     async def scenario() -> None:
         first, second = _cluster(tmp_path, ("n1", "n2"))
@@ -235,7 +237,7 @@ def test_a_node_that_joins_never_founds(tmp_path: Path) -> None:
 
 
 def test_nothing_forms_until_all_are_there(tmp_path: Path) -> None:
-    """protocols.md 2.1: two of three wait, promise nothing, and say for whom."""
+    """Two of three nodes wait, promise nothing, and name the missing node."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -256,7 +258,7 @@ def test_nothing_forms_until_all_are_there(tmp_path: Path) -> None:
 
 
 def test_a_formed_cluster_comes_back_whole_and_with_one_node_missing(tmp_path: Path) -> None:
-    """protocols.md 2.2: formed is never left; a start needs nobody's agreement any more."""
+    """The formed state is final, so a restart needs no agreement from peers."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -307,7 +309,7 @@ def _die_before(method: str) -> Callable[[DataDirectory], None]:
 def test_a_crash_around_each_durable_step_is_no_wipe(
     tmp_path: Path, victim: int, when: Callable[[str], Callable[[DataDirectory], None]], method: str
 ) -> None:
-    """Design 10: a crash in the middle of formation must not look like a wiped disk, nor block."""
+    """A crash during formation must neither look like a wiped disk nor block formation."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -331,7 +333,7 @@ def test_a_crash_around_each_durable_step_is_no_wipe(
 def test_a_node_wiped_while_others_are_prepared_starts_a_higher_round(
     tmp_path: Path, victim: int
 ) -> None:
-    """protocols.md 2.3: a recorded incarnation that is gone makes a higher round, not a block."""
+    """A lost incarnation leads to a higher round instead of blocking formation."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -358,8 +360,7 @@ def test_a_node_wiped_while_others_are_prepared_starts_a_higher_round(
 def test_a_promise_that_was_asked_for_too_early_is_asked_for_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """protocols.md 2.3: who has not heard yet that a recorded incarnation is gone declines; that must not be
-    the last word, or nothing forms until somebody restarts."""
+    """A node declines until it learns that an incarnation is gone, so the proposer must retry."""
     heard = formation.Formation.on_message
     held: list[tuple[formation.Formation, str, bytes]] = []
     declined: list[str] = []
@@ -386,7 +387,8 @@ def test_a_promise_that_was_asked_for_too_early_is_asked_for_again(
         monkeypatch.setattr(formation.Formation, "on_message", late)
         for member in members:
             await member.start()
-        # Once at the beginning of the round, once more when n2 has promised: then n1 has no other cause to ask.
+        # n1 asks at the start of the round and again when n2 has promised. After that, only the
+        # retry makes it ask.
         await until(lambda: len(declined) >= 2 and len(held) >= 2, "n3 declined")
         is_late = False
         for report in held:
@@ -398,7 +400,7 @@ def test_a_promise_that_was_asked_for_too_early_is_asked_for_again(
 
 
 def test_a_wiped_member_takes_the_cluster_that_is_there(tmp_path: Path) -> None:
-    """protocols.md 2.4: an empty node that meets a formed one is wiped or new; it forms nothing, and is unlisted."""
+    """An empty node that meets a formed one joins its cluster without being a member yet."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -425,7 +427,7 @@ def test_a_wiped_member_takes_the_cluster_that_is_there(tmp_path: Path) -> None:
 
 
 def test_a_prepared_node_that_missed_the_end_forms_with_the_others(tmp_path: Path) -> None:
-    """protocols.md 2.4: a prepared node that meets a formed one whose list names it becomes formed."""
+    """A prepared node becomes formed when it meets a formed node whose list names it."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -448,7 +450,7 @@ async def _formed_pair(members: list[Member]) -> None:
 
 
 def test_another_seed_list_is_told_and_nothing_forms(tmp_path: Path) -> None:
-    """protocols.md 2.1: all carry the same list; who does not is named."""
+    """All nodes need the same seed list, and a node with a different one is named."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -482,7 +484,7 @@ async def _refused(member: Member) -> str:
 
 
 def test_a_wrong_cluster_key_ends_the_start_of_the_odd_one_out(tmp_path: Path) -> None:
-    """Issue, bad input: a wrong cluster key is one line that says what to do; the others wait for that node."""
+    """The node with the wrong key exits with a one-line remedy, and the others wait for it."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -506,7 +508,7 @@ def test_a_wrong_cluster_key_ends_the_start_of_the_odd_one_out(tmp_path: Path) -
 
 
 def test_a_clock_that_is_off_ends_the_start_of_the_odd_one_out(tmp_path: Path) -> None:
-    """Issue, bad input: a clock over 15 minutes off, for a node that is not yet formed."""
+    """An unformed node exits if its clock is more than 15 minutes off."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -522,7 +524,9 @@ def test_a_clock_that_is_off_ends_the_start_of_the_odd_one_out(tmp_path: Path) -
 
 
 def test_a_joiner_is_not_sent_to_follow_a_wrong_clock(tmp_path: Path) -> None:
-    """The one member that it asks may be the wrong one, and a second such clock would let objects expire early."""
+    """The member's clock may be the wrong one, and a second wrong clock could expire objects
+    early.
+    """
 
     async def scenario() -> None:
         first, second, _ = _cluster(tmp_path)
@@ -542,7 +546,7 @@ def test_a_joiner_is_not_sent_to_follow_a_wrong_clock(tmp_path: Path) -> None:
 
 
 def test_root_keys_travel_and_those_that_differ_are_refused(tmp_path: Path) -> None:
-    """Design 4: root keys of the environment are those of the cluster; a difference is a start error."""
+    """Configured root keys become the cluster's, and a mismatch fails the start."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -562,7 +566,7 @@ def test_root_keys_travel_and_those_that_differ_are_refused(tmp_path: Path) -> N
 
 
 def test_keys_that_the_proposer_lacks_are_asked_for(tmp_path: Path) -> None:
-    """Design 4: keys given to one node must not be replaced by generated ones."""
+    """Generated keys must not replace the keys that were configured on one node."""
 
     async def scenario() -> None:
         members = _cluster(tmp_path)
@@ -579,7 +583,7 @@ def test_keys_that_the_proposer_lacks_are_asked_for(tmp_path: Path) -> None:
 def test_two_nodes_with_one_name_do_not_form(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Issue, bad input: two nodes with one name: one line that says what to do."""
+    """A duplicate name fails the start with a one-line remedy."""
     monkeypatch.setattr(formation, "PEER_CONFLICT_S_MAX", 0.3)
 
     async def scenario() -> None:
@@ -604,7 +608,7 @@ def test_two_nodes_with_one_name_do_not_form(
 def test_a_node_under_the_name_of_another_is_the_one_that_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Issue, bad input: the third machine was started as n2: it ends, the real n2 waits for n3."""
+    """The third machine was started as n2. It exits, and the real n2 waits for n3."""
     monkeypatch.setattr(formation, "PEER_CONFLICT_S_MAX", 0.3)
 
     async def scenario() -> None:
@@ -627,7 +631,7 @@ def test_a_node_under_the_name_of_another_is_the_one_that_ends(
 
 
 async def _with_first_wiped(tmp_path: Path) -> tuple[FormationRecord, list[Member]]:
-    """A cluster whose first member is stopped, and has lost its disk."""
+    """Return a cluster whose first member is stopped and has lost its disk."""
     members = _cluster(tmp_path)
     for member in members:
         await member.start()
@@ -637,7 +641,7 @@ async def _with_first_wiped(tmp_path: Path) -> tuple[FormationRecord, list[Membe
 
 
 def test_the_first_node_of_a_cluster_that_grew_joins_it_without_its_disk(tmp_path: Path) -> None:
-    """P1, P16: its command line is still that of a cluster of one; the members that miss it find it before it begins anew."""
+    """P1, P16: its command line names only itself, but its peers reach it before it forms anew."""
 
     async def scenario() -> None:
         record, (first, *others) = await _with_first_wiped(tmp_path)
@@ -652,7 +656,7 @@ def test_the_first_node_of_a_cluster_that_grew_joins_it_without_its_disk(tmp_pat
 def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for_it(
     tmp_path: Path,
 ) -> None:
-    """P1: a new machine, whose clock is not set yet, would serve an empty store."""
+    """P1: otherwise a new machine whose clock is not set yet would serve an empty store."""
 
     async def scenario() -> None:
         record, (first, *others) = await _with_first_wiped(tmp_path)
@@ -675,7 +679,7 @@ def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for
 
 
 def test_empty_nodes_never_form_a_cluster_beside_one_that_is_there(tmp_path: Path) -> None:
-    """Design 10: an empty node that meets an existing cluster joins that one, it never forms another."""
+    """An empty node that meets an existing cluster joins it and never forms another."""
 
     async def scenario() -> None:
         (tmp_path / "a").mkdir()

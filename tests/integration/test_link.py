@@ -1,4 +1,4 @@
-"""The gateway's end of the link against a scripted core: cuts, half frames, lost and late answers."""
+"""The gateway's end of the link against a scripted core that drops, splits and delays frames."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ OK = encode_result(Done())
 
 
 class ScriptedCore(asyncio.Protocol):
-    """Records every frame of its gateway and answers as the test says."""
+    """Records every frame from its gateway and answers as the test directs."""
 
     connections: list[ScriptedCore]
 
@@ -53,7 +53,7 @@ class ScriptedCore(asyncio.Protocol):
 
 
 class Script:
-    """A core whose every answer a test writes."""
+    """A core whose answers are all written by the test."""
 
     def __init__(self, directory: Path) -> None:
         self.frames: asyncio.Queue[list[Any]] = asyncio.Queue()
@@ -109,7 +109,7 @@ def _run(directory: Path, test: Callable[[Script, CoreLink], Awaitable[None]]) -
 
 
 def test_a_deep_data_directory_is_no_obstacle(tmp_path: Path) -> None:
-    """Design 3: the link socket works for a data path of any length (AF_UNIX allows 107 bytes)."""
+    """The link socket works for a data path of any length, although AF_UNIX allows 107 bytes."""
     deep = tmp_path / ("d" * 120) / ("e" * 120)
     deep.mkdir(parents=True)
 
@@ -121,7 +121,7 @@ def test_a_deep_data_directory_is_no_obstacle(tmp_path: Path) -> None:
 
 
 def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
-    """Without them its core would take it for one that hangs, and kill it."""
+    """Without heartbeats, the core would consider the gateway hung and kill it."""
 
     async def test(script: Script, link: CoreLink) -> None:
         for _ in range(2):
@@ -131,7 +131,7 @@ def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
 
 
 def test_operations_of_one_turn_share_a_frame(tmp_path: Path) -> None:
-    """Batching: many callers, one frame; answers find their callers."""
+    """Many callers share one frame, and each gets its own answer."""
 
     async def test(script: Script, link: CoreLink) -> None:
         calls = [asyncio.create_task(link.propose(COMMAND)) for _ in range(20)]
@@ -151,7 +151,9 @@ def test_operations_of_one_turn_share_a_frame(tmp_path: Path) -> None:
 def test_a_lost_answer_is_asked_for_again_under_the_same_request_id(
     tmp_path: Path, half_frame: bool
 ) -> None:
-    """Faults 94, promise P4: cut, half frame, lost answer: resend with the same id and first index."""
+    """P4: after a reset, partial frame or lost answer, the resend has the same id and first
+    index.
+    """
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
@@ -170,7 +172,7 @@ def test_a_lost_answer_is_asked_for_again_under_the_same_request_id(
 
 
 def test_once_unknown_no_refusal_makes_it_definite(tmp_path: Path) -> None:
-    """P3: Design 5: after an unknown attempt only a result or the deadline answers; never 503."""
+    """P3: after an unknown attempt, only a result or the deadline ends the request, never a 503."""
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND, deadline_s=0.5))
@@ -190,7 +192,7 @@ def test_once_unknown_no_refusal_makes_it_definite(tmp_path: Path) -> None:
 
 
 def test_a_full_queue_is_definite(tmp_path: Path) -> None:
-    """House style 6: queue full on the only attempt is Unavailable, at once."""
+    """A full queue on the only attempt raises Unavailable at once."""
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
@@ -203,7 +205,7 @@ def test_a_full_queue_is_definite(tmp_path: Path) -> None:
 
 
 def test_no_leader_is_retried_then_definite(tmp_path: Path) -> None:
-    """Design 12: without a leader 503 after at most 3 s; a leader in between makes it a success."""
+    """Without a leader, the request fails with 503 within 3 s. It succeeds if a leader appears."""
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND, deadline_s=5))
@@ -217,7 +219,7 @@ def test_no_leader_is_retried_then_definite(tmp_path: Path) -> None:
 
 
 def test_forgotten_results_are_unknown(tmp_path: Path) -> None:
-    """Protocols 5.2: too old to remember is told as unknown."""
+    """A request that is too old for the catalog to remember has an unknown outcome."""
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
@@ -231,7 +233,7 @@ def test_forgotten_results_are_unknown(tmp_path: Path) -> None:
 
 
 def test_a_caller_during_a_round_waits_for_the_next(tmp_path: Path) -> None:
-    """Promise P8: a barrier counts only if its round began after the request arrived."""
+    """P8: a barrier counts only if its round started after the request arrived."""
 
     async def test(script: Script, link: CoreLink) -> None:
         early = [asyncio.create_task(link.barrier()) for _ in range(3)]
@@ -250,7 +252,9 @@ def test_a_caller_during_a_round_waits_for_the_next(tmp_path: Path) -> None:
 
 
 def test_a_barrier_outlives_a_core(tmp_path: Path) -> None:
-    """Faults 91: no answer from the local view without a barrier; a new core's round serves old waiters."""
+    """No read is answered without a barrier, and a restarted core's round serves earlier
+    waiters.
+    """
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.barrier())
@@ -266,7 +270,7 @@ def test_a_barrier_outlives_a_core(tmp_path: Path) -> None:
 
 
 def test_jobs_report_progress_and_end(tmp_path: Path) -> None:
-    """Contract: core to gateway jobs have progress and one reply; cancel ends them."""
+    """A job reports progress and sends one final reply, and it can be cancelled."""
 
     async def test(script: Script, link: CoreLink) -> None:
         async def handler(job: Any, progress: Any) -> dict[str, Any]:
@@ -292,7 +296,7 @@ def test_jobs_report_progress_and_end(tmp_path: Path) -> None:
 
 
 def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
-    """One that came during a shutdown worked on the closed catalog, and logged a traceback."""
+    """A job that arrives during shutdown would otherwise run on the closed catalog."""
 
     async def test(script: Script, link: CoreLink) -> None:
         running: list[int] = []
@@ -313,7 +317,7 @@ def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
 
         assert running == []
         link.received([Kind.JOB, 2, "wait", {}])
-        await asyncio.sleep(0)  # a turn of the loop, in which it would begin
+        await asyncio.sleep(0)  # The job would start in this loop iteration.
         link.set_serving()
         frames = [await script.frames.get()]
         while frames[-1][0] != Kind.SERVING:
@@ -324,7 +328,9 @@ def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
 
 
 def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
-    """P17: cancelled in the read that brought it, as after a pause of the gateway; who waits for it would wait for ever."""
+    """P17: a job and its cancellation can arrive in one read, and the core still needs an
+    answer.
+    """
 
     async def test(script: Script, link: CoreLink) -> None:
         async def handler(job: Any, progress: Any) -> dict[str, Any]:
@@ -339,7 +345,7 @@ def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
 
 
 def test_each_report_of_holders_gets_its_own_answer(tmp_path: Path) -> None:
-    """protocols.md 4.1: a report that ends takes no other one's answer along."""
+    """The end of one report does not discard the answer to another."""
 
     async def test(script: Script, link: CoreLink) -> None:
         blobs = [BlobId(bytes([number]) * 16) for number in range(3)]
@@ -358,7 +364,7 @@ def test_each_report_of_holders_gets_its_own_answer(tmp_path: Path) -> None:
 
 
 def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None:
-    """Scenario 94; P17: on uvloop, where the first socket closed the descriptor of the second."""
+    """P17: on uvloop, the first socket must not close the descriptor that the second one reuses."""
 
     class HangsUpOnce(LinkAddress):
         has_hung_up = False
@@ -387,7 +393,7 @@ def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None
 
 
 class Porter:
-    """As much of a core as a gateway meets that only says hello."""
+    """A minimal core for a gateway that only sends its hello."""
 
     def on_gateway(self, connection: Connection) -> None: ...
 
@@ -397,7 +403,7 @@ class Porter:
 def test_a_gateway_whose_process_id_cannot_be_had_connects_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: the core neither read from that connection nor closed it, and the node never served again."""
+    """If the core left that connection open and unread, the node would never serve again."""
 
     real = socket.socket.getsockopt
 

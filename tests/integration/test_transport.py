@@ -1,4 +1,4 @@
-"""Connections between cores over real sockets: one per peer, in order, back at once, bounded."""
+"""Node connections over real sockets: one per peer, ordered, quickly restored and bounded."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ Run = Callable[[Coroutine[None, None, None]], None]
 
 @pytest.fixture(params=["asyncio", "uvloop"])
 def run(request: pytest.FixtureRequest) -> Run:
-    """Runs a test on either loop: the core uses uvloop."""
+    """Run a test on both event loops. Production uses uvloop."""
     runner: Run = asyncio.run if request.param == "asyncio" else uvloop.run
     return runner
 
@@ -58,7 +58,7 @@ async def _pair(**settings: float) -> tuple[Node, Node]:
 
 
 def test_three_nodes_connect_and_frames_keep_their_order(run: Run) -> None:
-    """pysyncobj.md 5: one live connection per peer; what is sent arrives once, whole and in order."""
+    """Each peer has one connection, on which frames arrive once, whole and in order."""
 
     async def scenario() -> None:
         nodes = [make_node(name) for name in ("n1", "n2", "n3")]
@@ -78,7 +78,7 @@ def test_three_nodes_connect_and_frames_keep_their_order(run: Run) -> None:
 
 
 def test_both_dialing_at_once_ends_in_one_connection_that_both_know(run: Run) -> None:
-    """pysyncobj.md 5: when both sides dial at once, the same connection stands on both."""
+    """When both sides dial at once, both keep the same connection."""
 
     async def scenario() -> None:
         for _ in range(25):
@@ -89,7 +89,7 @@ def test_both_dialing_at_once_ends_in_one_connection_that_both_know(run: Run) ->
 
 @pytest.mark.parametrize("seed", range(4))
 def test_whatever_breaks_old_bytes_never_follow_new_ones(seed: int) -> None:
-    """faults.md 27, 29: connections cut at random on either side; each peer's frames stay in order, links return."""
+    """Under random resets on either side, frames stay in order and connections are restored."""
 
     async def scenario() -> None:
         random = Random(seed)
@@ -103,10 +103,13 @@ def test_whatever_breaks_old_bytes_never_follow_new_ones(seed: int) -> None:
                 count += 1
                 sender.transport.send(peer, count.to_bytes(4, "big") * random.choice((1, 5000)))
             if random.random() < 0.15:
-                links = [*sender.transport._links.values(), *sender.transport._pending]
+                links = [
+                    *sender.transport.connections.links.values(),
+                    *sender.transport.connections.pending,
+                ]
                 link = random.choice(links) if links else None
-                if link is not None and link._transport is not None:
-                    random.choice((link._transport.abort, link._transport.close))()
+                if link is not None and link.transport is not None:
+                    random.choice((link.transport.abort, link.transport.close))()
             await asyncio.sleep(random.choice((0, 0, 0.001, 0.01)))
         await connected(*nodes)
         for node in nodes:
@@ -128,7 +131,7 @@ async def _both_ways() -> None:
 
 
 def test_one_side_that_can_dial_is_enough(run: Run) -> None:
-    """pysyncobj.md D11: a link comes up whichever side reaches the other."""
+    """A connection opens whichever side can reach the other."""
 
     async def scenario() -> None:
         for dialing_name, other_name in (("n1", "n2"), ("n2", "n1")):
@@ -143,14 +146,14 @@ def test_one_side_that_can_dial_is_enough(run: Run) -> None:
 
 
 def test_a_lost_connection_is_back_at_once(run: Run) -> None:
-    """Design 1: failover within a second needs links that are back well before."""
+    """Failover within a second needs connections that are restored much sooner."""
 
     async def scenario() -> None:
         one, two = await _pair()
         loop = asyncio.get_running_loop()
         for _ in range(10):
             before = len(two.handler.events)
-            next(iter(one.transport._links.values()))._transport.abort()  # type: ignore[union-attr]
+            next(iter(one.transport.connections.links.values())).transport.abort()  # type: ignore[union-attr]
             start = loop.time()
             await until(lambda: len(two.handler.events) >= before + 2, "down and up again", 2)  # noqa: B023
             await connected(one, two)
@@ -162,7 +165,7 @@ def test_a_lost_connection_is_back_at_once(run: Run) -> None:
 
 
 def test_a_later_start_of_a_peer_waits_until_the_earlier_one_is_gone(run: Run) -> None:
-    """Scenario 56: it may be an image of the running one, which must not pass for put back."""
+    """The later start may be a disk image of the running node, which must not look rolled back."""
 
     async def scenario() -> None:
         boots = PeerBoots.load(SimDisk(), "/")
@@ -185,7 +188,7 @@ def test_a_later_start_of_a_peer_waits_until_the_earlier_one_is_gone(run: Run) -
 
 
 def test_a_peer_put_back_to_an_older_state_is_refused_also_after_a_restart(run: Run) -> None:
-    """protocols.md 1.3: the highest boot number of a peer is durable before its connection is accepted."""
+    """A peer's highest boot number is durable before its connection is accepted."""
 
     async def scenario() -> None:
         disk = SimDisk()
@@ -219,7 +222,7 @@ def test_a_peer_put_back_to_an_older_state_is_refused_also_after_a_restart(run: 
 
 
 def test_a_boot_number_that_cannot_be_written_stops_the_process(run: Run) -> None:
-    """P19: an I/O error under DATA is heard; nothing is agreed on."""
+    """P19: an I/O error in the data directory is reported, and the peer is not accepted."""
 
     async def scenario() -> None:
         heard: list[object] = []
@@ -256,7 +259,7 @@ def _refused(node: Node, code: RefusalCode) -> bool:
     ids=["cluster", "key", "name", "identity"],
 )
 def test_refusals_are_told_on_both_sides(changes: dict[str, object], code: RefusalCode) -> None:
-    """Design 10, protocols.md 1.4: refused, with a clear message on both sides."""
+    """Both sides report a refusal clearly."""
 
     async def scenario() -> None:
         one = make_node("n1")
@@ -266,7 +269,8 @@ def test_refusals_are_told_on_both_sides(changes: dict[str, object], code: Refus
         other.transport.set_peers({name: one.address})
         await one.transport.start()
         await other.transport.start()
-        # both sides dial, so each side's last word changes from attempt to attempt: each must be told once
+        # Both sides dial, so the last reason changes between attempts. Each side must report it
+        # once.
         await until(lambda: _refused(one, code), "the one side knows why")
         await until(lambda: _refused(other, code), "the other side knows why")
         assert not one.transport.connected()
@@ -278,7 +282,7 @@ def test_refusals_are_told_on_both_sides(changes: dict[str, object], code: Refus
 
 @pytest.mark.parametrize("dials", ["behind", "recovered"])
 def test_both_sides_name_the_one_that_stayed_behind(dials: str) -> None:
-    """protocols.md 1.4: whoever obeys the message empties a node, so it must be the same one whoever dialed."""
+    """The advice is to wipe a node, so it must name the same node whichever side dialed."""
 
     async def scenario() -> None:
         nodes = {
@@ -317,7 +321,7 @@ def test_both_sides_name_the_one_that_stayed_behind(dials: str) -> None:
 def test_only_a_later_recovery_of_the_own_cluster_leaves_a_node_behind(
     changes: dict[str, object], is_left: bool, dials: str
 ) -> None:
-    """protocols.md 1.4: what ends a node for good is an explicit command, proved by the cluster key; nothing else."""
+    """Only an explicit recovery, proved by the cluster key, may stop a node permanently."""
 
     async def scenario() -> None:
         heard: list[tuple[int, str]] = []
@@ -336,7 +340,8 @@ def test_only_a_later_recovery_of_the_own_cluster_leaves_a_node_behind(
         await until(lambda: dialer.transport.status()[0].refusal is not None, "refused")
         await until(lambda: bool(behind.transport.refused_connections) or dials == "behind", "too")
         assert set(heard) == ({(later, other.id)} if is_left else set())
-        assert is_left or not _refused(behind, RefusalCode.NEW_EPOCH)  # it tells to empty this node
+        # That refusal advises wiping this node.
+        assert is_left or not _refused(behind, RefusalCode.NEW_EPOCH)
         await close_all(behind, other)
 
     asyncio.run(scenario())
@@ -344,7 +349,9 @@ def test_only_a_later_recovery_of_the_own_cluster_leaves_a_node_behind(
 
 @pytest.mark.parametrize("dials", ["damaged", "recovered"])
 def test_a_node_that_knows_no_members_is_told_how_to_keep_its_blobs(dials: str) -> None:
-    """Without catalog and journal it cannot tell that it was left out; it may have the only copies."""
+    """Without its catalog and journal, it cannot tell if it was left out, and may have last
+    replicas.
+    """
 
     async def scenario() -> None:
         damaged, recovered = make_node("n1"), make_node("n2", epoch=next_epoch(0, [node_id("n2")]))
@@ -363,7 +370,7 @@ def test_a_node_that_knows_no_members_is_told_how_to_keep_its_blobs(dials: str) 
 def test_a_release_that_does_not_tell_its_epoch_leaves_nobody_behind(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It also refuses so whoever was recovered as often as itself with another list."""
+    """Such a release sends the same refusal to a node that was recovered with a different list."""
 
     async def scenario() -> None:
         heard: list[str] = []
@@ -383,7 +390,7 @@ def test_a_release_that_does_not_tell_its_epoch_leaves_nobody_behind(
 
 
 def test_a_wrong_address_is_noticed() -> None:
-    """Bad input: an address in the seed list that leads to another node is told, and not taken for the peer."""
+    """A seed address that leads to a different node is reported, and that node is not accepted."""
 
     async def scenario() -> None:
         one, three = make_node("n1"), make_node("n3")
@@ -398,7 +405,9 @@ def test_a_wrong_address_is_noticed() -> None:
 
 
 def test_an_address_to_join_takes_whoever_answers(run: Run) -> None:
-    """Design 4: `--join HOST:PORT` knows no names; it is dialed whenever nobody is connected, and told when in vain."""
+    """A `--join` address has no name. It is dialed while no member is connected, and failures
+    show.
+    """
 
     async def scenario() -> None:
         one, four = make_node("n1"), make_node("n4")
@@ -424,7 +433,7 @@ def test_an_address_to_join_takes_whoever_answers(run: Run) -> None:
 
 
 def test_a_node_that_belongs_to_nothing_is_no_end_of_joining() -> None:
-    """Of two addresses one leads to a node that is not formed: the other one is dialed until a cluster answers."""
+    """If one address leads to an unformed node, the other is dialed until a member answers."""
 
     async def scenario() -> None:
         lost, four = make_node("n8", cluster_id=None), make_node("n4", cluster_id=None)
@@ -448,7 +457,7 @@ def test_a_node_that_belongs_to_nothing_is_no_end_of_joining() -> None:
 def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
     cluster_id: bytes | None,
 ) -> None:
-    """Neither is a member, and the member that both name starts last."""
+    """Neither node is a member, and the member that both of them name starts last."""
 
     async def scenario() -> None:
         four, five = (make_node(name, cluster_id=cluster_id) for name in ("n4", "n5"))
@@ -464,7 +473,7 @@ def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
         end = asyncio.get_running_loop().time() + 1.0
 
         def is_over() -> bool:
-            links.update(four.transport._links.values())
+            links.update(four.transport.connections.links.values())
             return asyncio.get_running_loop().time() > end
 
         await until(is_over, "a second has passed")
@@ -478,7 +487,7 @@ def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
 
 
 def test_a_removed_incarnation_is_shut_out_and_an_unknown_one_is_not() -> None:
-    """protocols.md 1.4: refused is an incarnation that a committed list removed, not one that is unknown."""
+    """Only an incarnation that a committed list removed is refused."""
 
     async def scenario() -> None:
         one, two = await _pair()
@@ -496,7 +505,9 @@ def test_a_removed_incarnation_is_shut_out_and_an_unknown_one_is_not() -> None:
 
 
 def test_a_name_that_is_dialed_anew_has_none_of_the_troubles_of_its_last_bearer() -> None:
-    """While a new n2 started, `sos member add` said that a removed node answers there: "stop it"."""
+    """Otherwise `sos member add` would report a new n2 as the removed one and advise stopping
+    it.
+    """
 
     async def scenario() -> None:
         one, two = await _pair()
@@ -515,7 +526,9 @@ def test_a_name_that_is_dialed_anew_has_none_of_the_troubles_of_its_last_bearer(
 
 
 def test_what_a_removed_incarnation_says_counts_for_nothing() -> None:
-    """Decision 82: recovered since, it takes its cluster for one that stayed behind; who obeyed emptied a good node."""
+    """A removed node that was recovered says that its old cluster is behind. That must be
+    ignored.
+    """
 
     async def scenario() -> None:
         heard: list[str] = []
@@ -537,7 +550,7 @@ def test_what_a_removed_incarnation_says_counts_for_nothing() -> None:
 
 
 def test_formed_nodes_with_skewed_clocks_stay_connected_and_say_so() -> None:
-    """faults.md 32: a wall clock that jumps has no other effect than a warning among formed nodes."""
+    """Between formed nodes, a jump of the wall clock causes only a warning."""
 
     async def scenario() -> None:
         clock = ManualClock()
@@ -554,7 +567,7 @@ def test_formed_nodes_with_skewed_clocks_stay_connected_and_say_so() -> None:
 
 
 def test_a_silent_peer_is_dropped_and_an_idle_one_is_not(run: Run) -> None:
-    """Limits: pings every half second keep an idle connection, silence ends it."""
+    """Pings every half second keep an idle connection open, and silence closes it."""
 
     async def scenario() -> None:
         one, two = await _pair(ping_s=0.5, dead_s=0.6)
@@ -562,34 +575,32 @@ def test_a_silent_peer_is_dropped_and_an_idle_one_is_not(run: Run) -> None:
         start = loop.time()
         await until(lambda: loop.time() - start > 1.3, "idle for a while")
         assert one.handler.events == [("+", two.id)]
-        if two.transport._timer is not None:
-            two.transport._timer.cancel()  # it pings no more
-        two.transport._dialers.clear()
+        two.transport.connections.links[one.id].send = lambda *_: False  # No more pings.
+        two.transport.set_peers({})
         await until(lambda: one.handler.events[1:2] == [("-", two.id)], "the silent one is dropped")
-        assert "silent" in str(one.transport._troubles["n2"].text)
+        assert "silent" in str(one.transport.status()[0].trouble)
         await close_all(one, two)
 
     run(scenario())
 
 
 def test_a_peer_that_does_not_read_bounds_what_waits_for_it(run: Run) -> None:
-    """P18: a queue to a peer is bounded in bytes; what does not fit is refused, not lost silently."""
+    """P18: the queue to a peer is bounded in bytes, and a frame that does not fit is refused."""
 
     async def scenario() -> None:
         one, two = await _pair(output_bytes_max=4 << 20, dead_s=30)
-        link = next(iter(two.transport._links.values()))
-        assert link._transport is not None
-        link._transport.pause_reading()
+        link = next(iter(two.transport.connections.links.values()))
+        assert link.transport is not None
+        link.transport.pause_reading()
         frame = bytes(1 << 20)
         accepted = 0
         for _ in range(100):
             accepted += one.transport.send(two.id, frame)
             await asyncio.sleep(0)
-        sender = one.transport._links[two.id]
-        assert sender._transport is not None
-        assert sender._out_bytes + sender._transport.get_write_buffer_size() <= 4 << 20
+        sender = one.transport.connections.links[two.id]
+        assert sender.queued_bytes <= 4 << 20
         assert accepted < 100
-        link._transport.resume_reading()
+        link.transport.resume_reading()
         await until(lambda: len(two.handler.frames) == accepted, "what was accepted arrives")
         assert one.transport.send(two.id, b"again")
         await close_all(one, two)
@@ -598,7 +609,7 @@ def test_a_peer_that_does_not_read_bounds_what_waits_for_it(run: Run) -> None:
 
 
 def test_a_frame_that_the_engine_refuses_ends_the_connection() -> None:
-    """faults.md 87: an authenticated node that sends nonsense loses its connection; nothing else happens."""
+    """An authenticated node that sends an invalid frame loses its connection, and nothing more."""
 
     async def scenario() -> None:
         one, two = await _pair()
@@ -619,7 +630,7 @@ def test_a_frame_that_the_engine_refuses_ends_the_connection() -> None:
 def test_a_fatal_stop_in_a_handler_reaches_the_loops_exception_handler(
     run: Run, method: str
 ) -> None:
-    """P19: an engine that must stop the process is heard, whatever callback it speaks in."""
+    """P19: a FatalStop from any handler method stops the process."""
 
     async def scenario() -> None:
         heard: list[object] = []
@@ -646,7 +657,7 @@ def test_a_fatal_stop_in_a_handler_reaches_the_loops_exception_handler(
 
 
 def test_too_large_or_unknown_is_not_sent() -> None:
-    """Links.send: False means that it certainly will not go."""
+    """``send`` returns False for a frame that will not be sent."""
 
     async def scenario() -> None:
         one, two = await _pair()
@@ -667,7 +678,7 @@ def few_descriptors() -> Iterator[None]:
 
 @pytest.mark.usefixtures("few_descriptors")
 def test_running_out_of_descriptors_does_not_end_the_listening(run: Run) -> None:
-    """pysyncobj.md D13: one EMFILE closed the library's listener for ever; ours goes on."""
+    """The listener survives EMFILE, which closes PySyncObj's own listener permanently."""
 
     async def scenario() -> None:
         one, two = make_node("n1"), make_node("n2")
@@ -697,7 +708,7 @@ def test_running_out_of_descriptors_does_not_end_the_listening(run: Run) -> None
 
 
 def test_a_name_is_resolved_off_the_loop(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """pysyncobj.md section 4: a resolver that hangs must not stop the core's loop, nor pile up threads."""
+    """A hung resolver must neither block the loop nor accumulate threads."""
     look_ups: list[str] = []
 
     def resolve(host: str, port: int, **_: object) -> list[tuple[object, ...]]:
@@ -722,7 +733,9 @@ def test_a_name_is_resolved_off_the_loop(run: Run, monkeypatch: pytest.MonkeyPat
 def test_an_address_that_came_too_late_serves_the_next_attempt(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With look-ups of just over a second, each answer came between two attempts, and nobody ever connected."""
+    """Otherwise look-ups that take just over the connect timeout would never lead to a
+    connection.
+    """
     monkeypatch.setattr(dialing, "PEER_CONNECT_S_MAX", 0.5)
     turns = slow_names(monkeypatch)
 
@@ -740,7 +753,7 @@ def test_an_address_that_came_too_late_serves_the_next_attempt(
 
 
 def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Scenario 44: a limit of processes, or low memory, passes."""
+    """A process limit or a memory shortage is temporary."""
 
     def refuse(_: object) -> None:
         raise RuntimeError("can't start new thread")
@@ -760,7 +773,7 @@ def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.Monk
 
 
 def test_what_cannot_be_reached_is_told() -> None:
-    """Design 10: what blocks is told: the status names the peer, its address and the reason."""
+    """The status names the peer, its address and the reason."""
 
     async def scenario() -> None:
         silent = listening_socket()
@@ -793,7 +806,7 @@ def test_the_key_is_not_in_any_repr() -> None:
 def test_a_peer_that_resets_before_the_hello_closes_nobodys_file(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: a descriptor that is closed twice is another file's the second time, and may be the journal's."""
+    """P1: a second close of a descriptor hits another file, which may be the journal."""
     connect = dialing.connect
 
     async def scenario(peer: socket.socket) -> None:

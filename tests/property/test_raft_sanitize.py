@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sos.raft.append_check import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
+from sos.raft.follower import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
 from sos.raft.messages import Append
 
 

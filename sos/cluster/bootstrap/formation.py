@@ -1,15 +1,8 @@
-"""Brings the first members together until all agree on one cluster (protocols.md 2; rules in ``formation_rules``).
+"""Forms a new cluster with the seed nodes, or joins an existing one. The entry point is ``form``.
 
-    Founder(name=..., seeds=(Seed, ...), blob_address=..., s3_address=..., region=...,
-            root_access_key=str | None, root_secret_key=str | None)
-    record = await form(transport=<NodeTransport, started>, directory=<DataDirectory>, founder=...,
-                        codec=sos.catalog.codec, clock=..., ids=..., dial={name: "HOST:PORT"},
-                        on_waiting=lambda lines: ...)
-
-``form`` returns at once in a formed directory and for a single seed. An empty node that meets a formed one takes
-that cluster as its own: it lost its disk or is new, and no list names it yet. When it returns, ``formed`` is durable and
-the transport shakes hands under the cluster's id; unformed peers go on being answered. It raises StartRefused,
-with one line that says what to do, where waiting cannot help. ``on_waiting`` is told what blocks, on each change.
+This module exchanges the messages and writes the state; ``formation_rules`` makes the decisions. An
+empty node that meets a formed node adopts that node's cluster: it is new or has lost its disk, and
+it is not a member until a member list names it.
 """
 
 from __future__ import annotations
@@ -52,21 +45,22 @@ from sos.raft.transport.handshake import Claim, LocalIdentity, RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 
-_LOOK_S: Final = 0.25
+_RETRY_S: Final = 0.25
 _ONE_WITHOUT_KEY: Final = (
-    "; a cluster of one that was started without a key lets nobody in: start it again with one"
+    "; a single node that was started without a key accepts no peers: restart it with a key"
 )
 _CONFLICTS: Final = frozenset(
     {RefusalCode.NAME_TAKEN, RefusalCode.DUPLICATE_IDENTITY, RefusalCode.SELF}
 )
-# At an address of `--join`. Where nothing answers, a machine may still be starting.
-_NOBODY_TO_JOIN: Final = frozenset(
+# These refusals show that a `--join` address is wrong. An address that does not answer may be a
+# machine that is still starting.
+_WRONG_JOIN_ADDRESS: Final = frozenset(
     {RefusalCode.NOT_A_NODE, RefusalCode.OTHER_VERSION, RefusalCode.SAME_NAME}
 )
 
 
 class RecordCodec(Protocol):
-    """``sos.catalog.schema.codec``; this package knows no bytes of the catalog."""
+    """The part of the catalog's codec that formation needs."""
 
     def encode_formation(self, record: FormationRecord) -> bytes: ...
 
@@ -86,11 +80,20 @@ async def form(
     dial: Mapping[str, str] | None = None,
     on_waiting: Callable[[tuple[str, ...]], None] = lambda _: None,
 ) -> FormationRecord:
-    """The record by which this node's cluster was formed; see the module. Raises: StartRefused, FatalStop."""
+    """Wait until this node belongs to a cluster, and return that cluster's formation record.
+
+    ``transport`` must be started. A directory that is already formed returns at once. On return,
+    the formed state is durable, the transport uses the cluster id, and unformed peers are still
+    answered. ``dial`` overrides the addresses of seeds, and ``on_waiting`` receives the obstacles
+    whenever they change.
+
+    Raises: StartRefused if waiting cannot help, FatalStop.
+    """
     check_seeds(founder)
     if founder.join and founder.seeds and directory.is_new:
         raise StartRefused(
-            "--seeds makes a new cluster and --join belongs to an existing one: this directory is empty, give one of them"
+            "--seeds creates a new cluster and --join joins an existing one: this directory is "
+            "empty, so give one of them"
         )
     formation = Formation(
         transport=transport,
@@ -108,7 +111,7 @@ async def form(
 
 
 class Formation:
-    """One node's part in it; a FormationHandler of the transport, also when it is formed."""
+    """One node's side of formation. It remains the transport's ``FormationHandler`` afterwards."""
 
     def __init__(
         self,
@@ -126,8 +129,9 @@ class Formation:
         self._codec = codec
         self._clock = clock
         self._ids = ids
-        self._reports: dict[str, Report] = {}  # of the peers that are connected now
-        self._notices: dict[str, FormedNotice] = {}  # of those that belong to a cluster
+        self._reports: dict[str, Report] = {}  # The last report of each connected peer, by name.
+        # The notices of connected peers that belong to a cluster.
+        self._notices: dict[str, FormedNotice] = {}
         self._conflict_since: float | None = None
         self._began = clock.monotonic()
         self._failure: FatalStop | StartRefused | None = None
@@ -135,31 +139,32 @@ class Formation:
 
     async def run(self, on_waiting: Callable[[tuple[str, ...]], None]) -> FormationRecord:
         """Wait until this node is formed."""
-        told: tuple[str, ...] = ()
+        reported: tuple[str, ...] = ()
         self._advance()
-        while self._failure is None and self._stand().phase is not Phase.FORMED:
-            self._refuse_hopeless()
+        while self._failure is None and self._state().phase is not Phase.FORMED:
+            self._fail_if_misconfigured()
             obstacles = self.obstacles()
-            if obstacles != told:
-                told = obstacles
+            if obstacles != reported:
+                reported = obstacles
                 log.info("formation.waiting", obstacles=list(obstacles))
                 on_waiting(obstacles)
             self._changed.clear()
             try:
-                async with asyncio.timeout(_LOOK_S):
+                async with asyncio.timeout(_RETRY_S):
                     await self._changed.wait()
             except TimeoutError:
-                # Ask again: who was asked before it heard of an incarnation that is gone has declined, and
-                # nothing that happens later would make it or this node speak.
+                # Retry periodically. A peer declines a request that arrives before it learns that
+                # an incarnation is gone, and no later event would make either side send again.
                 self._advance()
         if self._failure is not None:
             raise self._failure
         return self._record()
 
-    # --- FormationHandler -------------------------------------------------------------------------------
+    # --- FormationHandler -------------------------------------------------------------------------
     def on_connected(self, claim: Claim, /) -> None:
-        if self._directory.is_formed:  # a damaged one may have no cluster to offer any more
-            self._tell_formed(claim.node)
+        # A node with a corrupt directory sends no notice, because its cluster may no longer exist.
+        if self._directory.is_formed:
+            self._send_notice(claim.node)
         self._transport.send_formation(claim.node, encode(self._report()))
 
     def on_disconnected(self, peer: str, /) -> None:
@@ -170,13 +175,15 @@ class Formation:
         self._changed.set()
 
     def on_message(self, peer: str, payload: bytes, /) -> None:
-        """Raises: MessageRefused. What the disk says against it, ``run`` raises."""
+        """Handle a formation message. Raises: MessageRefused. Other failures are raised by
+        ``run``.
+        """
         message = decode(payload)
         try:
             match message:
                 case Report():
                     if message.stand.node != peer:
-                        raise MessageRefused("a report of somebody else")
+                        raise MessageRefused("the report is about another node")
                     self._reports[name_of(peer)] = message
                     self._advance()
                 case Prepare():
@@ -188,10 +195,10 @@ class Formation:
             self._failure = failure
         self._changed.set()
 
-    # --- the two phases -----------------------------------------------------------------------------------
+    # --- the two phases ---------------------------------------------------------------------------
     def _advance(self) -> None:
-        """Do what the rules allow now."""
-        founder, own = self._founder, self._stand()
+        """Take the next step that the rules allow."""
+        founder, own = self._founder, self._state()
         if own.phase is Phase.FORMED:
             return
         was_member = self._was_member()
@@ -216,17 +223,17 @@ class Formation:
             self._ask_for_promises()
 
     def _prepare(self, round_number: int, record: FormationRecord) -> None:
-        """Promise, durably, then tell everybody."""
+        """Make the promise durable, and then report it to all peers."""
         self._directory.write_prepared(
             round_number=round_number,
             cluster_id=record.cluster_id,
             record=self._codec.encode_formation(record),
         )
         log.info("formation.prepared", round=round_number, cluster=record.cluster_id.hex())
-        self._tell_report()
+        self._broadcast_report()
 
     def _ask_for_promises(self) -> None:
-        promise = self._stand().promise
+        promise = self._state().promise
         formation = self._directory.identity.formation
         if promise is None or isinstance(formation, Empty):
             return
@@ -243,7 +250,7 @@ class Formation:
             cluster_id=record.cluster_id,
             nodes=member_nodes(record),
         )
-        own = self._stand()
+        own = self._state()
         if own.promise == offer:
             self._transport.send_formation(peer, encode(self._report()))
             return
@@ -255,24 +262,24 @@ class Formation:
             return
         if record.region != self._founder.region:
             raise StartRefused(
-                f"--region {self._founder.region}: {name_of(peer)}, which makes the cluster, has region "
-                f"{record.region}: start every node with the same --region"
+                f"--region {self._founder.region}: {name_of(peer)}, which creates the cluster, "
+                f"has region {record.region}: start every node with the same --region"
             )
         self._prepare(message.round_number, record)
         self._advance()
 
     def _follow(self, notice: FormedNotice) -> bool:
-        """Become formed with a formed peer, as one of the first members or as a newcomer, if the rules allow."""
-        record, own = self._decoded(notice.record), self._stand()
+        """Adopt a formed peer's cluster, as a founding member or a new node, if the rules allow."""
+        record, own = self._decoded(notice.record), self._state()
         formed = Promise(round_number=0, cluster_id=record.cluster_id, nodes=member_nodes(record))
         if may_adopt(own, formed):
             self._become_formed(record, epoch=notice.epoch)
             return True
-        if self._is_lost_in(notice):
+        if self._is_epoch_unknown(notice):
             return False
         newest = max(other.epoch for other in (notice, *self._notices.values()))
         if notice.epoch < newest or not may_join(own, formed, self._seen()):
-            return False  # one that stayed behind a recovery would lead astray
+            return False  # A peer that missed a recovery must not be followed into its old epoch.
         trouble = misfit(self._founder, record)
         if trouble is not None:
             raise StartRefused(trouble)
@@ -280,8 +287,10 @@ class Formation:
         self._become_formed(record, epoch=notice.epoch)
         return True
 
-    def _is_lost_in(self, notice: FormedNotice) -> bool:
-        """Whether nobody can tell if the cluster went on without this node, whose directory has forgotten its epoch."""
+    def _is_epoch_unknown(self, notice: FormedNotice) -> bool:
+        """Whether the cluster was recovered, and this corrupt node cannot tell if it was
+        included.
+        """
         return self._directory.damage is not None and notice.epoch > 0
 
     def _become_formed(self, record: FormationRecord, *, epoch: int = 0) -> None:
@@ -296,7 +305,7 @@ class Formation:
         identity = self._directory.identity
         self._reports.clear()
         self._notices.clear()
-        # Connections end here; those who did not hear of it yet hear it when they connect again.
+        # This closes all connections. Unformed peers get the notice when they reconnect.
         self._transport.set_identity(
             LocalIdentity(
                 node=identity.node,
@@ -311,8 +320,8 @@ class Formation:
         reports = self._reports | {self._founder.name: self._report()}
         return make_record(self._founder, reports, ids=self._ids, created_ms=self._clock.wall_ms())
 
-    # --- what this node knows and says ----------------------------------------------------------------------
-    def _stand(self) -> Stand:
+    # --- local state and reports ------------------------------------------------------------------
+    def _state(self) -> Stand:
         identity = self._directory.identity
         formation = identity.formation
         if isinstance(formation, Empty):
@@ -340,7 +349,7 @@ class Formation:
             raise MessageRefused(f"not a formation record: {error}") from error
 
     def _seen(self) -> dict[str, Stand]:
-        """What the members of the seed list say; whoever else has the cluster key has no voice."""
+        """Return the states that the seed nodes reported. Other nodes have no part in formation."""
         return {
             name: report.stand
             for name, report in self._reports.items()
@@ -353,7 +362,7 @@ class Formation:
     def _report(self) -> Report:
         founder = self._founder
         return Report(
-            stand=self._stand(),
+            stand=self._state(),
             seeds=founder.seed_texts,
             blob_address=founder.blob_address,
             s3_address=founder.s3_address,
@@ -361,35 +370,40 @@ class Formation:
         )
 
     def _was_member(self) -> bool:
-        """Whether this node came back as a wiped member: it joins its cluster again and never makes a new one."""
+        """Whether this node is a wiped member, which may rejoin its cluster but never form a new
+        one.
+        """
         return isinstance(self._directory.identity.formation, Empty) and not self._directory.is_new
 
-    def _tell_report(self) -> None:
+    def _broadcast_report(self) -> None:
         report = encode(self._report())
         for claim in self._transport.claims():
             self._transport.send_formation(claim.node, report)
 
-    def _tell_formed(self, peer: str) -> None:
+    def _send_notice(self, peer: str) -> None:
         identity = self._directory.identity
         assert not isinstance(identity.formation, Empty)
         notice = FormedNotice(record=identity.formation.record, epoch=identity.epoch)
         self._transport.send_formation(peer, encode(notice))
 
-    # --- what blocks ----------------------------------------------------------------------------------------
+    # --- obstacles --------------------------------------------------------------------------------
     def obstacles(self) -> tuple[str, ...]:
-        """What this node waits for, a line per peer; empty when nothing blocks."""
+        """Return what this node is waiting for, one line per peer."""
         if self._directory.damage is not None:
-            lost = [peer for peer, notice in self._notices.items() if self._is_lost_in(notice)]
-            return (damaged_words(self._directory.damage), *map(_lost_words, lost))
+            lost = [
+                peer for peer, notice in self._notices.items() if self._is_epoch_unknown(notice)
+            ]
+            return (damaged_words(self._directory.damage), *map(_unknown_epoch_message, lost))
         if self._was_member():
             return (
-                "this node came back as an empty member of its cluster: it waits for one that still has its "
-                "directory (if none has: docs/operations.md, Damage)",
+                "this node came back as an empty member of its cluster: it is waiting for a "
+                "member that still has its data directory (if none does, see docs/operations.md, "
+                "Damage)",
             )
         if self._founder.only_joins:
             return self._join_obstacles()
         if not self._others() and (claim := self._transport.sought_by) is not None:
-            return (_sought_words(claim),)
+            return (_sought_message(claim),)
         objections = (self._objection(name) for name in self._others())
         return tuple(objection for objection in objections if objection is not None)
 
@@ -410,48 +424,53 @@ class Formation:
         trouble = link.trouble if link is not None and link.trouble else "no answer yet"
         return objection(self._founder, name, self._reports.get(name), trouble)
 
-    def _refuse_hopeless(self) -> None:
-        """Raises: StartRefused where waiting cannot help and nothing was promised that others count on."""
+    def _fail_if_misconfigured(self) -> None:
+        """Raise StartRefused if waiting cannot help and no peer depends on this node's promise."""
         links = self._transport.status()
         others = len(self._others()) or len(self._founder.join)
         for code, what in (
             (
                 RefusalCode.OTHER_KEY,
-                "the cluster key of this node is not that of the others: give every node the same SOS_CLUSTER_KEY"
-                + (_ONE_WITHOUT_KEY if self._founder.join else ""),
+                "the cluster key of this node differs from that of the others: give every node "
+                "the same SOS_CLUSTER_KEY" + (_ONE_WITHOUT_KEY if self._founder.join else ""),
             ),
             (
                 RefusalCode.CLOCK_SKEW,
-                "the clock of this node is more than 15 minutes away from that of the others: set it, or theirs if this one is right",
+                "the clock of this node is more than 15 minutes away from that of the others: "
+                "set it, or theirs if this one is right",
             ),
         ):
             refused = [link for link in links if link.refusal is code]
-            # One that is wrong among many says so of itself; all others, and this node waits for it.
+            # Exit only if most peers disagree with this node. Otherwise the peer is the
+            # misconfigured one, and this node waits for it.
             if 2 * len(refused) > others and not any(link.connected for link in links):
                 names = ", ".join(link.where for link in refused)
                 raise StartRefused(f"{what} ({names})")
-        self._refuse_conflict(links)
+        self._fail_on_conflict(links)
         if self._founder.only_joins or self._may_have_cluster():
             return
         first = self._reports.get(self._founder.names[0])
         given = self._founder.root_keys
         if first is not None and given is not None and first.root_keys not in (None, given):
             raise StartRefused(
-                f"the root keys of this node are not those of {self._founder.names[0]}, which makes the "
-                "cluster: give all nodes the same SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY, or none"
+                f"the root keys of this node differ from those of {self._founder.names[0]}, which "
+                "creates the cluster: give all nodes the same SOS_ROOT_ACCESS_KEY and "
+                "SOS_ROOT_SECRET_KEY, or none"
             )
 
     def _may_have_cluster(self) -> bool:
-        """Whether the cluster may exist already. After a rotation, its nodes' root pairs differ."""
+        """Whether the cluster may exist already. Its nodes' root keys can differ after a
+        rotation.
+        """
         if self._was_member() or self._notices:
             return True
         has_heard_all = all(name in self._reports for name in self._others())
         return not has_heard_all and self._clock.monotonic() - self._began < PEER_CONFLICT_S_MAX
 
-    def _refuse_conflict(self, links: tuple[LinkStatus, ...]) -> None:
+    def _fail_on_conflict(self, links: tuple[LinkStatus, ...]) -> None:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]
         advice = ""
-        if self._founder.only_joins and all(link.refusal in _NOBODY_TO_JOIN for link in links):
+        if self._founder.only_joins and all(link.refusal in _WRONG_JOIN_ADDRESS for link in links):
             conflicts, advice = list(links), "; --join takes the node ports of other members"
         if not conflicts:
             self._conflict_since = None
@@ -464,16 +483,18 @@ class Formation:
             raise StartRefused(f"{link.where}: {link.trouble}{advice}")
 
 
-def _sought_words(claim: Claim) -> str:
+def _sought_message(claim: Claim) -> str:
     return (
-        f"{claim.name} belongs to a cluster and looks for this node, which therefore begins no new one: it waits until a sound "
-        "member lets it in (their clocks must agree within 15 minutes: see transport.refused in the log). For a new cluster: "
-        "stop the nodes of the old one, then start this one again"
+        f"{claim.name} belongs to a cluster and is dialing this node, which therefore begins no "
+        "new one and waits until a healthy member accepts it (their clocks must agree within 15 "
+        "minutes: see transport.refused in the log). To create a new cluster, stop the nodes of "
+        "the old one and restart this node"
     )
 
 
-def _lost_words(peer: str) -> str:
+def _unknown_epoch_message(peer: str) -> str:
     return (
-        f"{peer} is of a cluster that `sos recover` made, and nothing here tells any more whether with this node: if it serves, "
-        "`sos rejoin DIR --force` makes this one an empty member of it"
+        f"{peer} belongs to a cluster that `sos recover` restored, and this directory no longer "
+        "shows whether the recovery included this node: if that cluster serves, `sos rejoin DIR "
+        "--force` makes this node an empty member of it"
     )

@@ -1,4 +1,4 @@
-"""What nodes say to each other while at least one of the two is not formed: msgpack, checked before use. Pure."""
+"""The msgpack messages between two nodes of which at least one is not formed. Pure."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ _EPOCH_MAX: Final = 2**63
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """Where a node stands and what it brings; sent when a connection opens and at every change.
+    """A node's formation state and configuration, sent on connecting and after every change.
 
-    ``seeds``: NAME=HOST:PORT in order. ``root_keys``: a digest of the root keys given to it, if any.
+    ``seeds`` lists NAME=HOST:PORT in order. ``root_keys`` is a digest of the configured root keys,
+    if any.
     """
 
     stand: Stand
@@ -36,7 +37,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prepare:
-    """The proposer asks for a promise. ``record``: the encoded formation record."""
+    """The proposer's request for a promise. ``record`` is the encoded formation record."""
 
     round_number: int
     record: bytes
@@ -44,7 +45,9 @@ class Prepare:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FormedNotice:
-    """A formed node tells one that is not how the cluster was formed, and its epoch."""
+    """A formed node's notice to an unformed one, with the formation record and the current
+    epoch.
+    """
 
     record: bytes
     epoch: int
@@ -54,7 +57,7 @@ FormationMessage = Report | Prepare | FormedNotice
 
 
 def encode(message: FormationMessage) -> bytes:
-    """The bytes of ``message``."""
+    """Encode a formation message."""
     match message:
         case Report():
             stand, promise = message.stand, message.stand.promise
@@ -79,7 +82,7 @@ def encode(message: FormationMessage) -> bytes:
 
 
 def decode(payload: bytes) -> FormationMessage:
-    """The message in ``payload``. Raises: MessageRefused if any part of it differs from its schema."""
+    """Decode a formation message. Raises: MessageRefused if it does not match its schema."""
     try:
         fields = unpack(payload)
         match fields:
@@ -109,7 +112,7 @@ def _report(fields: list[Any]) -> Report:
 
 def _stand(node: NodeId, phase: Phase, promise: object) -> Stand:
     if (promise is None) != (phase is Phase.EMPTY):
-        raise ValueError("a promise belongs to a phase")
+        raise ValueError("the promise does not match the phase")
     if promise is None:
         return Stand(node=node, phase=phase)
     round_number, cluster_id, nodes = _list(promise)

@@ -1,4 +1,4 @@
-"""What the first members bring, the record made of it, and what keeps two of them from agreeing. Pure."""
+"""Builds the formation record from the seed nodes' configurations, and detects mismatches. Pure."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ from sos.config.model import Seed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Founder:
-    """What a first member brings, or one that joins. Root keys: those given by its configuration, or None.
+    """The configuration with which a node forms or joins a cluster.
 
-    ``join``: addresses of a cluster to belong to. An empty node with them alone founds nothing.
-    ``alone_s``: for so long the only one of its list listens for members that know it, before it begins a cluster: it may
-    have grown from this node, whose disk was lost since, while its command line still names nobody else.
+    The root keys are None unless they are configured. ``join`` lists addresses of an existing
+    cluster; an empty node with ``join`` and no seeds never forms a cluster. ``alone_s`` is how long
+    a node that is its own only seed listens for former peers before it forms a cluster (see
+    ``single_node``).
     """
 
     name: str
@@ -49,7 +50,7 @@ class Founder:
 
     @property
     def root_keys(self) -> bytes | None:
-        """A digest to compare by."""
+        """A digest of the configured root keys, for comparison with peers."""
         if not self.root_access_key or not self.root_secret_key:
             return None
         return _root_keys_digest(self.root_access_key, self.root_secret_key)
@@ -60,12 +61,12 @@ def _root_keys_digest(access_key: str, secret_key: str) -> bytes:
 
 
 def member_nodes(record: FormationRecord) -> tuple[str, ...]:
-    """The incarnations that a record names, in the order of the seed list."""
+    """Return the node ids in ``record``, in the order of the seed list."""
     return tuple(member.node for member in record.members)
 
 
 def check_seeds(founder: Founder) -> None:
-    """The configuration reports this better; a list that is wrong must never form, whoever calls."""
+    """Reject an invalid seed list. This repeats the configuration's check for all other callers."""
     if founder.only_joins:
         return
     addresses = {str(seed.address) for seed in founder.seeds}
@@ -78,7 +79,7 @@ def check_seeds(founder: Founder) -> None:
 def make_record(
     founder: Founder, reports: Mapping[str, Report], *, ids: IdSource, created_ms: int
 ) -> FormationRecord:
-    """The proposal. ``reports``: of every name in the seed list, this node's own included."""
+    """Build the record to propose. ``reports`` covers every seed, including this node."""
     random = ids.random_bytes
     members = []
     for seed in founder.seeds:
@@ -109,7 +110,7 @@ def make_record(
 
 
 def agrees(founder: Founder, record: FormationRecord) -> bool:
-    """Whether the proposed record says what this node was configured with."""
+    """Whether a proposed record matches this node's seed list and root keys."""
     listed = tuple(f"{member.name}={member.address}" for member in record.members)
     keys = _root_keys_digest(record.root_access_key, record.root_secret_key)
     return listed == founder.seed_texts and founder.root_keys in (None, keys)
@@ -132,7 +133,7 @@ def is_root_pair_of(record: FormationRecord, access_key: str, secret_key: str) -
 
 
 def misfit(founder: Founder, record: FormationRecord) -> str | None:
-    """Why this node, as it is configured, cannot join the cluster that ``record`` formed."""
+    """Return the reason why this node's configuration prevents it from joining, or None."""
     access_key, secret_key = founder.root_access_key, founder.root_secret_key
     if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key):
         return (
@@ -141,14 +142,17 @@ def misfit(founder: Founder, record: FormationRecord) -> str | None:
         )
     if founder.region != record.region:
         return (
-            f"--region {founder.region}: the cluster that this node joins has region {record.region}: "
-            f"start it with --region {record.region}"
+            f"--region {founder.region}: the cluster that this node joins has region "
+            f"{record.region}: start it with --region {record.region}"
         )
     return None
 
 
 def objection(founder: Founder, name: str, report: Report | None, trouble: str) -> str | None:
-    """Why no cluster can form with ``name`` now. ``report``: None while it is not connected, for ``trouble``."""
+    """Return the reason why a cluster cannot be formed with ``name`` now, or None.
+
+    ``report`` is None while that node is not connected, and ``trouble`` then says why.
+    """
     seed = next(seed for seed in founder.seeds if seed.name == name)
     where = f"waiting for {name} at {seed.address}"
     if report is None:
@@ -157,14 +161,14 @@ def objection(founder: Founder, name: str, report: Report | None, trouble: str) 
     if stand.phase is Phase.FORMED and stand.promise is not None:
         cluster = stand.promise.cluster_id.hex()
         return (
-            f"{name} at {seed.address} belongs to cluster {cluster}: waiting for its word to join it (none comes while "
-            "it is damaged: then those that have the other directories are to be started)"
+            f"{name} at {seed.address} belongs to cluster {cluster}: waiting for its notice to "
+            "join it (a damaged node sends none: in that case, start the other members)"
         )
     if report.seeds != founder.seed_texts:
         theirs = ",".join(report.seeds)
         return f"{where}: it has another seed list, {theirs}"
     if founder.names[0] in (name, founder.name) and founder.root_keys != report.root_keys:
-        # Who proposes must have the keys that any node was given.
+        # If any node has root keys configured, the proposer must have the same keys.
         proposer_keys = founder.root_keys if founder.name == founder.names[0] else report.root_keys
         if None not in (founder.root_keys, report.root_keys) or proposer_keys is None:
             return f"{where}: it has other root keys: give all nodes the same SOS_ROOT_* or none"

@@ -1,12 +1,14 @@
-"""When a first member may propose, promise, form and adopt: the two phases of formation. Pure.
+"""The rules of two-phase formation: when a node may propose, promise, form and join. Pure.
 
-Source: protocols.md 2 (model E of the explicit-state search; ``tests/unit/cluster/bootstrap/test_formation_model.py`` explores
-these very functions). A node is in one of three phases, each durable before it is told:
+A node is in one of three phases, and makes each phase durable before it reports it:
 
-    EMPTY     has promised nothing
-    PREPARED  has promised to form one cluster, in one round; only a higher round replaces the promise,
-              and only if an incarnation that the promise names is gone
-    FORMED    knows that every member had promised; is never left
+    EMPTY     The node has promised nothing.
+    PREPARED  It has promised to form one cluster in one round. Only a higher round replaces the
+              promise, and only if an incarnation that the promise names is gone.
+    FORMED    It knows that every member has promised. This phase is final.
+
+docs/internals/formation.md explains the protocol, and test_formation_model.py checks these
+functions by exhaustive state search.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from sos.raft.api import NodeId
 
 
 class Phase(Enum):
-    """The value travels."""
+    """A node's formation phase. The values are sent on the wire."""
 
     EMPTY = 0
     PREPARED = 1
@@ -28,7 +30,7 @@ class Phase(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Promise:
-    """What a prepared node promised: to form this cluster, of these incarnations, in this round."""
+    """A node's promise to form this cluster with these incarnations in this round."""
 
     round_number: int
     cluster_id: bytes
@@ -37,7 +39,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stand:
-    """One node and its phase. ``promise``: None if empty; of a formed node the one that it formed by."""
+    """A node's formation state. ``promise`` is None while it is empty, and is kept once formed."""
 
     node: NodeId
     phase: Phase
@@ -52,22 +54,23 @@ class Stand:
 
 
 def name_of(node: NodeId) -> str:
-    """The name in a ``name@incarnation``."""
+    """Return the name part of ``name@incarnation``."""
     return node.partition("@")[0]
 
 
 def round_to_propose(own: Stand, names: Sequence[str], seen: Mapping[str, Stand]) -> int | None:
-    """The round that this node may begin now, or None.
+    """Return the round that this node may propose now, or None.
 
-    ``names``: the seed list; only its first name proposes (2.1; model F: else it blocks). ``seen``: what the
-    others, those that are connected now, say of themselves. All must answer and none be formed. Once this
-    node is prepared, it begins a higher round only if an incarnation that it recorded is gone (2.3).
+    ``names`` is the seed list, and ``seen`` has the states of the connected peers. Only the first
+    seed proposes, because competing proposers can block each other. Every seed must be connected
+    and unformed. A prepared proposer starts a higher round only if an incarnation in its promise is
+    gone.
     """
     if name_of(own.node) != names[0] or own.phase is Phase.FORMED:
         return None
     if not _all_answer_unformed(own, names, seen):
         return None
-    if own.promise is not None and not _names_one_that_is_gone(own.promise, own, seen):
+    if own.promise is not None and not names_lost_incarnation(own.promise, own, seen):
         return None
     return 1 + max(own.round_number, *(stand.round_number for stand in seen.values()), 0)
 
@@ -75,9 +78,9 @@ def round_to_propose(own: Stand, names: Sequence[str], seen: Mapping[str, Stand]
 def may_prepare(
     own: Stand, names: Sequence[str], seen: Mapping[str, Stand], proposer: NodeId, offer: Promise
 ) -> bool:
-    """Whether to promise ``offer``, which came from ``proposer``; true also if it is promised already.
+    """Whether to promise ``offer`` to ``proposer``. Also True if it is already promised.
 
-    A prepared node moves only to a higher round, and only if its own promise cannot be kept any more (2.3).
+    A prepared node moves only to a higher round, and only if its promise can no longer be kept.
     """
     if own.phase is Phase.FORMED:
         return False
@@ -92,31 +95,32 @@ def may_prepare(
     return (
         offer.round_number > own.round_number
         and _all_answer_unformed(own, names, seen)
-        and _names_one_that_is_gone(own.promise, own, seen)
+        and names_lost_incarnation(own.promise, own, seen)
     )
 
 
 def may_form(own: Stand, seen: Mapping[str, Stand]) -> bool:
-    """Whether every member of this node's promise has made the same one (2.2)."""
+    """Whether every node in this node's promise has made the same promise."""
     if own.phase is not Phase.PREPARED or own.promise is None:
         return False
     others = (node for node in own.promise.nodes if node != own.node)
-    return all(_has_promised(seen.get(name_of(node)), node, own.promise) for node in others)
+    return all(has_promised(seen.get(name_of(node)), node, own.promise) for node in others)
 
 
 def may_adopt(own: Stand, formed: Promise) -> bool:
-    """Whether to become formed with a formed peer whose list is ``formed`` (2.4).
+    """Whether a prepared node may become formed because a peer formed with the list ``formed``.
 
-    An empty node never does: it is a wiped or a new member (``may_join``).
+    An empty node is a wiped or new member, which ``may_join`` covers.
     """
     return own.phase is Phase.PREPARED and own.node in formed.nodes
 
 
 def may_join(own: Stand, formed: Promise, seen: Mapping[str, Stand]) -> bool:
-    """Whether to take the cluster of a formed peer as one's own without being in its first list (2.4).
+    """Whether to adopt a formed peer's cluster without being one of its founding members.
 
-    Such a node counts for nothing until a list names it. An empty one promised nothing; a prepared one must not
-    leave others alone with its promise: its round is dead (2.3), and nobody it sees formed by it.
+    Such a node counts toward no quorum until a member list names it. An empty node may always join.
+    A prepared node may abandon its promise only if the promise names an incarnation that is gone
+    and no connected peer has formed with it.
     """
     if own.phase is Phase.FORMED or own.node in formed.nodes:
         return False
@@ -132,12 +136,15 @@ def may_join(own: Stand, formed: Promise, seen: Mapping[str, Stand]) -> bool:
     return (
         promise.cluster_id != formed.cluster_id
         and not is_formed
-        and _names_one_that_is_gone(promise, own, seen)
+        and names_lost_incarnation(promise, own, seen)
     )
 
 
-def _has_promised(stand: Stand | None, node: NodeId, promise: Promise) -> bool:
-    """Whether ``stand`` says so. A formed node had promised; it does not remember its round (ids are unique)."""
+def has_promised(stand: Stand | None, node: NodeId, promise: Promise) -> bool:
+    """Whether ``stand`` shows that ``node`` made ``promise``.
+
+    A formed node does not keep its round number, but the cluster id is unique to the round.
+    """
     if stand is None or stand.node != node or stand.promise is None:
         return False
     if stand.phase is Phase.FORMED:
@@ -153,6 +160,7 @@ def _all_answer_unformed(own: Stand, names: Sequence[str], seen: Mapping[str, St
     return all(stand is not None and stand.phase is not Phase.FORMED for stand in others)
 
 
-def _names_one_that_is_gone(promise: Promise, own: Stand, seen: Mapping[str, Stand]) -> bool:
+def names_lost_incarnation(promise: Promise, own: Stand, seen: Mapping[str, Stand]) -> bool:
+    """Whether a node in ``promise`` has been replaced by a new incarnation of the same name."""
     present = {name_of(own.node): own.node} | {name: stand.node for name, stand in seen.items()}
     return any(present.get(name_of(node), node) != node for node in promise.nodes)

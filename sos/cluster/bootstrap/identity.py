@@ -1,9 +1,9 @@
-"""Who a data directory is: name, incarnation, cluster, boot number, and whether it is a copy.
+"""The identity of a data directory: name, incarnation, cluster and boot number.
 
-Raft counts by ``name@incarnation``, so an incarnation that comes back without what it promised could elect
-two leaders. Hence the order in ``create`` and ``renew``: first a new incarnation is durable, then anything old
-is put aside; and ``journal/``, ``catalog/`` and ``blobs/`` each carry the incarnation they belong to
-(protocols.md 1).
+Raft counts votes by ``name@incarnation``. An incarnation that restarted without its votes and log
+could help elect two leaders. ``create`` and ``renew`` therefore make a new incarnation durable
+before they move any old data. The three parts of the directory, ``journal/``, ``catalog/`` and
+``blobs/``, each have a mark file that names their incarnation. See docs/internals/formation.md.
 """
 
 from __future__ import annotations
@@ -73,28 +73,28 @@ _MARK: Final = re.compile(rb"[0-9a-f]{16}\n")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Waiting:
-    """Of a successor. ``old``: None if it cannot be read."""
+class _PendingSuccessor:
+    """The state of a successor that is not durable yet. ``old`` is None if it is unreadable."""
 
     old: Identity | None
     returned: Returned
 
 
 class DataDirectory:
-    """The identity of one data directory, and the only writer of it. Every write is durable when it returns."""
+    """The only writer of a data directory's identity. Every write is durable on return."""
 
     def __init__(self, disk: Disk, path: str, identity: Identity) -> None:
         self._disk = disk
         self._path = path
         self._identity = identity
-        self._waiting: _Waiting | None = None
+        self._pending: _PendingSuccessor | None = None
 
     @classmethod
     def load(cls, disk: Disk, path: str, *, name: str) -> DataDirectory | None:
-        """The directory's identity, None if it has none yet.
+        """Load the directory's identity, or return None if it has none yet.
 
-        Raises: StartRefused for another name, a damaged identity, a copied directory, or one that stayed behind a
-        `sos recover`; FatalStop.
+        Raises: StartRefused for a different name, a corrupt identity, a copied directory or one
+        that a `sos recover` left out; FatalStop.
         """
         found = read_identity(disk, path)
         if found is None:
@@ -102,9 +102,10 @@ class DataDirectory:
             return None
         if found.is_copy:
             raise StartRefused(
-                f"{path} is a copy of another data directory, or was moved by a tool that copies. If no node ever ran on a "
-                f"newer state of it: `sos rejoin {path} --moved`. Else start the original, or `sos rejoin {path}`: an empty "
-                "member that the others heal"
+                f"{path} is a copy of another data directory, or was moved by a tool that copies. "
+                f"If no node ever ran on a newer state of it, run `sos rejoin {path} --moved`. "
+                f"Otherwise start the original, or run `sos rejoin {path}` to rebuild this node "
+                "as an empty member"
             )
         identity = found.identity
         if identity.name != name:
@@ -118,12 +119,13 @@ class DataDirectory:
             raise StartRefused(knows_more_words(path), exit_code=EXIT_REMOVED)
         directory = cls(disk, path, identity)
         if isinstance(identity.formation, Empty) and directory.wiped_parts():
-            directory._complete_parts()  # a start that was cut short: it had promised nothing
+            # An earlier start was interrupted before the node promised anything.
+            directory._complete_parts()
         return directory
 
     @classmethod
     def create(cls, disk: Disk, path: str, *, name: str, ids: IdSource) -> DataDirectory:
-        """A new identity in ``path``, which exists.
+        """Create a new identity in the existing directory ``path``.
 
         Raises: StartRefused (bad name, no space, a part is not empty), FatalStop.
         """
@@ -144,10 +146,10 @@ class DataDirectory:
     def renew(
         cls, disk: Disk, path: str, *, name: str, ids: IdSource, wall_ms: int, why: str
     ) -> DataDirectory:
-        """Come back as a wiped member: a new incarnation, then the old parts in quarantine, blobs kept.
+        """Turn the node into a wiped member: write a new incarnation and quarantine the old parts.
 
-        Copies of blobs are sound or found out by their checksums, whoever made them: nobody counts them until
-        the new incarnation itself reports them. Raises: StartRefused (no space), FatalStop.
+        The blobs are kept. Their checksums detect corruption, and they do not count as replicas
+        until the new incarnation reports them. Raises: StartRefused (no space), FatalStop.
         """
         directory = cls.successor(disk, path, name=name, ids=ids, why=why)
         directory.take_place(wall_ms=wall_ms)
@@ -157,7 +159,7 @@ class DataDirectory:
     def successor(
         cls, disk: Disk, path: str, *, name: str, ids: IdSource, why: str
     ) -> DataDirectory:
-        """What ``renew`` makes, but in memory alone: ``path`` stays as it is until ``take_place``.
+        """Create the new incarnation of ``renew`` in memory only, until ``take_place`` is called.
 
         Raises: FatalStop.
         """
@@ -180,49 +182,56 @@ class DataDirectory:
             formation=Empty(returned=returned),
         )
         directory = cls(disk, path, identity)
-        directory._waiting = _Waiting(old=old, returned=returned)
+        directory._pending = _PendingSuccessor(old=old, returned=returned)
         return directory
 
     @property
     def is_new(self) -> bool:
-        """Whether it belongs to no cluster, and never did."""
+        """Whether the directory has never belonged to a cluster."""
         formation = self._identity.formation
         return isinstance(formation, Empty) and not _was_formed(formation)
 
     @property
     def damage(self) -> str | None:
-        """Why this is a successor that did not take its place yet: no write of it reaches the disk."""
-        return None if self._waiting is None else self._waiting.returned.why
+        """The corruption that this successor replaces, or None if it is not a pending successor.
+
+        A pending successor writes nothing to the disk.
+        """
+        return None if self._pending is None else self._pending.returned.why
 
     @property
     def old(self) -> Identity | None:
-        """Whose place a successor is to take, if that can be read."""
-        return None if self._waiting is None else self._waiting.old
+        """The identity that a pending successor replaces, if it is readable."""
+        return None if self._pending is None else self._pending.old
 
     @property
     def is_formed(self) -> bool:
-        """Whether it holds what this node promised to a cluster. A successor holds nothing yet."""
+        """Whether the directory durably belongs to a cluster. A pending successor does not."""
         return self.damage is None and isinstance(self._identity.formation, Formed)
 
     def take_after(self, old: Identity) -> None:
-        """A successor belongs to the cluster of ``old``, whose place it takes, and only to that epoch of it.
+        """Bind a pending successor to the cluster and epoch of ``old``, the identity it replaces.
 
-        Whoever went on without ``old`` may lack what it has (decision 81).
+        It must not join a later epoch, because a cluster that recovered without ``old`` may lack
+        data that ``old`` still has.
         """
-        assert self._waiting is not None
+        assert self._pending is not None
         assert isinstance(old.formation, Formed)
         formed = Formed(cluster_id=old.formation.cluster_id, record=old.formation.record)
-        self._waiting = replace(self._waiting, old=old)
+        self._pending = replace(self._pending, old=old)
         self._identity = replace(self._identity, formation=formed, epoch=old.epoch)
 
     def take_place(self, *, wall_ms: int) -> None:
-        """Make a successor durable, then put the old parts aside. Raises: StartRefused (no space), FatalStop."""
-        assert self._waiting is not None
-        old, returned, latest = self._waiting.old, self._waiting.returned, self._identity
+        """Make a successor durable, and then quarantine the old parts.
+
+        Raises: StartRefused (no space), FatalStop.
+        """
+        assert self._pending is not None
+        old, returned, latest = self._pending.old, self._pending.returned, self._identity
         name = quarantine.quarantine_name(wall_ms, returned.incarnation)
         cluster_id = b"" if old is None else _cluster_of(old.formation)
         returned = replace(returned, quarantine=name, cluster_id=cluster_id)
-        self._waiting = None
+        self._pending = None
         failpoints.hit("wipe.before_identity")
         self._write(replace(latest, epoch=0, formation=Empty(returned=returned)))
         failpoints.hit("wipe.after_identity")
@@ -240,47 +249,55 @@ class DataDirectory:
         return self._path
 
     def part(self, name: str) -> str:
-        """The path of ``journal``, ``catalog`` or ``blobs``."""
+        """Return the path of ``journal``, ``catalog`` or ``blobs``."""
         assert name in PARTS
         return os.path.join(self._path, name)
 
     def wiped_parts(self) -> tuple[str, ...]:
-        """The parts that are missing or of another incarnation. Any: this incarnation must never vote again."""
+        """Return the parts that are missing or belong to another incarnation.
+
+        If there are any, this incarnation must never vote again.
+        """
         expected = self._mark()
         return tuple(name for name in PARTS if self._read_mark(name) != expected)
 
     def has_content(self, name: str) -> bool:
-        """Whether more than a mark lies in this part. Raises: OSError."""
+        """Whether the part contains more than its mark. Raises: OSError."""
         part = self.part(name)
         names = self._disk.listing(part) if self._disk.exists(part) else []
         return any(not one.startswith(MARK_NAME) for one in names)
 
     def rotten_marks(self) -> list[str]:
-        """Paths of marks that are there and name no other incarnation: none at all, or this one but for one digit."""
+        """Return the paths of corrupt marks: malformed, or one digit away from this incarnation."""
         own, found = self._mark(), []
         for name in self.wiped_parts():
             mark = self._read_mark(name)
-            if _is_rotten(mark, own):
+            if _is_corrupt(mark, own):
                 found.append(os.path.join(self.part(name), MARK_NAME))
         return found
 
     def finish_renewal(self) -> None:
-        """Go on with a ``renew`` that was cut short, if there is one. Raises: StartRefused (no space), FatalStop."""
+        """Finish an interrupted ``renew``, if any. Raises: StartRefused (no space), FatalStop."""
         formation = self._identity.formation
         is_renewed = isinstance(formation, Empty) and formation.returned is not None
-        if is_renewed and PARTS[-1] in self.wiped_parts():  # it ends with that one
+        if is_renewed and PARTS[-1] in self.wiped_parts():  # ``renew`` marks the last part last.
             self._complete_parts()
 
     def write_moved(self) -> None:
-        """A person says that nothing newer than this directory ever ran: it is no copy, and not left behind."""
+        """Record the operator's statement that no node ever ran on a newer state of this directory.
+
+        The directory then no longer counts as a copy or as left out of a recovery.
+        """
         self._write(replace(self._identity, left_behind=0, knows_more=False))
 
     def write_knows_more(self) -> None:
-        """A majority forgot acknowledged entries that are here: no start may use this directory until a person decides."""
+        """Block starts until an operator decides, because a majority lost entries that are here."""
         self._write(replace(self._identity, knows_more=True))
 
     def write_recovered(self, *, epoch: int, members: bytes, repaired: int = 0) -> None:
-        """Begin a new epoch with the members of this list (protocols.md 3.7). ``repaired``: see ``Identity``."""
+        """Start a new epoch with the encoded list ``members``. ``Identity`` explains
+        ``repaired``.
+        """
         assert epoch > self._identity.epoch
         self._write(
             replace(
@@ -294,14 +311,14 @@ class DataDirectory:
         )
 
     def write_epoch(self, epoch: int) -> None:
-        """Follow others into their epoch: this node has nothing that they lack."""
+        """Move to the peers' later epoch. This node must have no data that they lack."""
         assert epoch > self._identity.epoch
         self._write(replace(self._identity, epoch=epoch))
 
     def write_left_behind(self, epoch: int) -> None:
-        """Others went on in ``epoch`` without this node: no start may serve or vote on this directory any more.
+        """Block all later starts, because the cluster went on in ``epoch`` without this node.
 
-        A successor, which then never takes its place, says so of the directory that is there.
+        A pending successor records this in the old identity and never replaces it.
         """
         if self.old is not None:
             DataDirectory(self._disk, self._path, self.old).write_left_behind(epoch)
@@ -310,33 +327,35 @@ class DataDirectory:
         self._write(replace(self._identity, left_behind=epoch))
 
     def raise_boot(self) -> None:
-        """Count this start; before the first connection, for peers remember the highest they saw."""
+        """Increment the boot number. Do this before any connection, because peers remember it."""
         self._write(replace(self._identity, boot=self._identity.boot + 1))
 
     def write_prepared(self, *, round_number: int, cluster_id: bytes, record: bytes) -> None:
-        """Promise to form this cluster; only a higher round may replace the promise."""
+        """Promise to form this cluster. Only a higher round may replace the promise."""
         formation = self._identity.formation
-        assert not isinstance(formation, Formed), "formed is never left"
+        assert not isinstance(formation, Formed), "the formed state is final"
         if isinstance(formation, Prepared):
-            assert round_number > formation.round_number, "a promise is kept within its round"
+            assert round_number > formation.round_number, "only a higher round replaces a promise"
         prepared = Prepared(round_number=round_number, cluster_id=cluster_id, record=record)
         self._write(replace(self._identity, formation=prepared))
 
     def write_formed(self, *, cluster_id: bytes, record: bytes, epoch: int = 0) -> None:
-        """Become a node of this cluster, which is in ``epoch``; before the first vote or acknowledgement."""
+        """Become a node of this cluster in ``epoch``. This must precede any vote or
+        acknowledgement.
+        """
         formed = Formed(cluster_id=cluster_id, record=record)
         if self._identity.formation == formed:
             return
-        assert not isinstance(self._identity.formation, Formed), "formed is never left"
+        assert not isinstance(self._identity.formation, Formed), "the formed state is final"
         if _cluster_of(self._identity.formation) not in (b"", cluster_id):
-            try:  # this one names none of the blobs that were kept, and would sweep them
+            try:  # The new cluster's catalog names none of the kept blobs, so GC would delete them.
                 quarantine.mark_only_copies(self._disk, self._path)
             except OSError as error:
                 raise _io_error(self._path, error) from error
         self._write(replace(self._identity, formation=formed, epoch=epoch))
 
     def begin_part_anew(self, part: str, *, wall_ms: int, why: str) -> None:
-        """An empty ``journal`` or ``catalog`` of this incarnation; what was there goes into quarantine.
+        """Quarantine ``journal`` or ``catalog`` and create it empty, keeping the incarnation.
 
         Raises: StartRefused (no space), FatalStop.
         """
@@ -351,8 +370,8 @@ class DataDirectory:
 
     # --- helpers ------------------------------------------------------------------------------
     def _write(self, identity: Identity) -> None:
-        """Replace the file by one that knows its own inode and birth time, which a copy has not."""
-        if self._waiting is not None:
+        """Replace the identity file. It records its own inode and birth time, to detect copies."""
+        if self._pending is not None:
             self._identity = identity
             return
         try:
@@ -373,7 +392,7 @@ class DataDirectory:
         return _read_mark(self._disk, self._path, part)
 
     def _complete_parts(self) -> None:
-        """What a new incarnation still has to do: each part empty and marked, what was there put aside or kept."""
+        """Mark each part for the new incarnation, after quarantining or keeping its old content."""
         formation = self._identity.formation
         assert isinstance(formation, Empty)
         try:
@@ -389,13 +408,15 @@ class DataDirectory:
             raise _io_error(self._path, error) from error
 
     def _keep(self, name: str, returned: Returned) -> bool:
-        """Put an old part aside. Returns: True for ``blobs`` of the old incarnation, which stay."""
+        """Quarantine an old part. Returns True instead for the old incarnation's blobs, which
+        stay.
+        """
         old = f"{returned.incarnation}\n".encode()
         if not self._disk.exists(self.part(name)):
             return False
         mark = self._read_mark(name)
-        is_rotten = _is_rotten(mark, old) or _is_rotten(mark, self._mark())
-        if name == "blobs" and (mark == old or is_rotten):
+        is_corrupt = _is_corrupt(mark, old) or _is_corrupt(mark, self._mark())
+        if name == "blobs" and (mark == old or is_corrupt):
             return True
         quarantine.put_aside(
             self._disk, self._path, name=returned.quarantine, part=name, why=returned.why
@@ -403,11 +424,14 @@ class DataDirectory:
         return False
 
     def _refuse_content(self, name: str) -> None:
-        """A start that was cut short leaves half a mark at most; more is what a person put there. Raises: StartRefused."""
+        """Raise StartRefused if the part has content. An interrupted start leaves only a partial
+        mark.
+        """
         if self.has_content(name):
             raise StartRefused(
-                f"{self.part(name)} is not empty, and not marked as that of {self._identity.node}, which is an empty node: "
-                "move it away. To start an old directory, put all of it in this place, with its `identity`"
+                f"{self.part(name)} is not empty and is not marked as belonging to "
+                f"{self._identity.node}, which is an empty node: move it away. To start an old "
+                "directory, put all of it here, including its `identity` file"
             )
 
     def _empty_part(self, name: str) -> None:
@@ -421,40 +445,44 @@ class DataDirectory:
 
 
 def left_behind_words(path: str) -> str:
-    """Why a node ends that stayed behind a `sos recover`, and what to do."""
+    """Return the exit message of a node that a `sos recover` left out."""
     return (
-        f"{path} stayed behind a `sos recover`, and its cluster goes on without it: if that command names this node, run "
-        f"it here, too; else `sos rejoin {path}` makes it an empty member (if the recovery was a mistake: "
-        'docs/operations.md, "A lost majority")'
+        f"{path} stayed behind a `sos recover`, and its cluster goes on without it: if that "
+        f"command names this node, run it here too; otherwise `sos rejoin {path}` makes it an "
+        'empty member (if the recovery was a mistake, see docs/operations.md, "A lost majority")'
     )
 
 
 def knows_more_words(path: str) -> str:
-    """Why a node ends that has what a majority forgot, and what to do."""
+    """Return the exit message of a node that has entries which a majority lost."""
     return f"{path} has acknowledged writes that a majority forgot: {KEEP_ADVICE}"
 
 
 def damaged_words(why: str) -> str:
-    """What a node waits for whose directory is damaged."""
+    """Return the status message of a node that waits with a corrupt directory."""
     return (
-        f"its data directory is damaged ({why}) and stays as it is: this node takes no part until a majority of the "
-        "members runs without it, and comes back as an empty member then, by itself"
+        f"its data directory is damaged ({why}) and is left unchanged: this node takes no part "
+        "until a majority of the members runs without it, and then rejoins automatically as an "
+        "empty member"
     )
 
 
 def lock_directory(disk: Disk, path: str) -> Lock:
-    """Keep every other process out of ``path``. Raises: StartRefused, in one line."""
+    """Lock ``path`` against other processes. Raises: StartRefused."""
     try:
         return disk.lock(os.path.join(path, LOCK_NAME))
     except OSError as error:
         unusable = StartRefused(f"data directory {path} cannot be used: {error.strerror}")
-        if isinstance(error, IsADirectoryError):  # the reverse is a wrong ``path``
+        # The lock file is a directory. NotADirectoryError would instead mean a wrong ``path``.
+        if isinstance(error, IsADirectoryError):
             unusable = misplaced(error) or unusable
         raise start_refusal(path, error) or unusable from error
 
 
 def lock_stopped(disk: Disk, path: str) -> Lock:
-    """The same for a command on a stopped node: what is no data directory is left as it is. Raises: StartRefused."""
+    """Lock a stopped node's directory, leaving any other directory untouched. Raises:
+    StartRefused.
+    """
     if disk.is_directory(path or "."):
         try:
             names = disk.listing(path or ".")
@@ -467,22 +495,23 @@ def lock_stopped(disk: Disk, path: str) -> Lock:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundIdentity:
-    """``is_copy``: the file is not where the identity was written, so perhaps something newer runs elsewhere."""
+    """An identity read from disk. ``is_copy`` means that a newer original may exist elsewhere."""
 
     identity: Identity
     is_copy: bool
 
 
 def check_name(name: str) -> None:
-    """Raises: StartRefused for what no node may be called."""
+    """Raise StartRefused if ``name`` is not a valid node name."""
     if NAME_PATTERN.fullmatch(name) is None:
         raise StartRefused(f"node name {name!r} must be 1 to 32 of a-z, 0-9 and '-'")
 
 
 def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
-    """What the identity file of ``path`` says, None if there is none and nothing else either.
+    """Read the identity file in ``path``, or return None if the directory is unused.
 
-    Raises: StartRefused (``EXIT_DAMAGE``: damaged, or lost beside parts that are there), FatalStop.
+    Raises: StartRefused with ``EXIT_DAMAGE`` if the file is corrupt, or missing while marked parts
+    exist; FatalStop.
     """
     file_path = os.path.join(path, IDENTITY_NAME)
     if not disk.exists(file_path):
@@ -494,7 +523,8 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
             data, own = file.pread(file.size(), 0), file.identity()
         finally:
             file.close()
-        disk.fsync_directory(path)  # a name that a crash left unsynced counts from now on
+        # A crash may have left a rename unsynced, and this node now relies on it.
+        disk.fsync_directory(path)
     except OSError as error:
         raise _io_error(path, error) from error
     parsed = parse_identity(data)
@@ -505,22 +535,23 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
 
 
 def _refuse_foreign_content(disk: Disk, path: str) -> None:
-    """A lost identity file is no reason to delete a journal: a person decides."""
+    """Refuse marked parts without an identity file. Only an operator may discard that journal."""
     left = [part for part in PARTS if _read_mark(disk, path, part) is not None]
     if left:
         raise StartRefused(
-            f"{path} has {', '.join(left)} but no identity file: put it back, or choose another --data; "
-            f"{REJOIN_ADVICE}",
+            f"{path} has {', '.join(left)} but no identity file: restore the file, or choose "
+            f"another --data; {REJOIN_ADVICE}",
             exit_code=EXIT_DAMAGE,
         )
 
 
 def _refuse_others_files(disk: Disk, path: str) -> None:
-    """A first start empties the parts. None of ours is there before its identity is."""
+    """Refuse unrelated files, which a first start would delete. SOS writes its identity first."""
     for part in (os.path.join(path, name) for name in PARTS):
         if disk.exists(part) and (not disk.is_directory(part) or disk.listing(part)):
             raise StartRefused(
-                f"{part} is not empty, and {path} is no data directory of a node: remove it, or choose another --data"
+                f"{part} is not empty, and {path} is no data directory of a node: remove it, or "
+                "choose another --data"
             )
 
 
@@ -531,25 +562,25 @@ def _read_mark(disk: Disk, path: str, part: str) -> bytes | None:
         raise _io_error(path, error) from error
 
 
-def _is_rotten(mark: bytes | None, own: bytes) -> bool:
+def _is_corrupt(mark: bytes | None, own: bytes) -> bool:
     return mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1)
 
 
 def any_mark(disk: Disk, path: str) -> str:
-    """The incarnation that the parts belong to; "" if they do not say."""
+    """Return the incarnation that the parts' marks name, or "" if none is readable."""
     marks = [_read_mark(disk, path, part) for part in reversed(PARTS)]
     return next((m.decode().strip() for m in marks if m is not None and _MARK.fullmatch(m)), "")
 
 
 def _was_formed(formation: Formation) -> bool:
-    """Whether a node that comes back from there was a member, so that it must not form a cluster."""
+    """Whether this state shows past membership, so that a successor must not form a cluster."""
     if isinstance(formation, Empty):
         return formation.returned is not None and formation.returned.was_formed
     return isinstance(formation, Formed)
 
 
 def _cluster_of(formation: Formation) -> bytes:
-    """The id of the cluster whose blobs such a node has; empty if there is none, or nobody can tell."""
+    """Return the id of the cluster whose blobs the node has, or b"" if there is none or unknown."""
     if isinstance(formation, Empty) and formation.returned is not None:
         return formation.returned.cluster_id
     return formation.cluster_id if isinstance(formation, Formed) else b""

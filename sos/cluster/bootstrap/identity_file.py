@@ -1,4 +1,4 @@
-"""The identity file: what it says, and its bytes. One line of JSON, one line with its CRC; a person may read it."""
+"""The contents of the identity file, stored as a line of JSON and a line with its CRC."""
 
 from __future__ import annotations
 
@@ -12,17 +12,21 @@ from sos.host.atomic_file import decode_document, encode_document
 from sos.host.disk import FileIdentity
 
 _VERSION: Final = 1
-_VERSION_LATER: Final = 2  # with what a release before it must not overlook
-_VERSION_LEFT_BEHIND: Final = 3  # the same
+# Written with ``recovered`` or ``returned``, which an older release must not ignore.
+_VERSION_LATER: Final = 2
+# Written with ``left_behind`` or ``knows_more``, for the same reason.
+_VERSION_LEFT_BEHIND: Final = 3
 
 
 @value()
 class Returned:
-    """What a node was before it came back as a wiped member: ``incarnation``, "" if nobody can tell.
+    """What a wiped member was before it got its new incarnation.
 
-    ``was_formed``: a member of a cluster, which it may only join again: were it to form one, all damaged members
-    together would begin anew with nothing. ``quarantine``: the name under which the old parts are put aside.
-    ``cluster_id``: whose blobs it has kept; empty if nobody can tell.
+    - ``incarnation`` is the old incarnation, or "" if unknown.
+    - ``was_formed`` means that it was a member, so it may only rejoin. Otherwise a cluster whose
+      members are all corrupt would form again with no data.
+    - ``quarantine`` names the directory that holds the old parts.
+    - ``cluster_id`` is the cluster whose blobs the node kept, or empty if unknown.
     """
 
     incarnation: str
@@ -34,14 +38,14 @@ class Returned:
 
 @value()
 class Empty:
-    """Nothing promised to anybody under this incarnation yet."""
+    """This incarnation has promised nothing yet."""
 
     returned: Returned | None = None
 
 
 @value()
 class Prepared:
-    """Agreed to form this cluster in this round (protocols.md 2). ``record``: the formation record, encoded."""
+    """The node promised to form this cluster in this round. ``record`` is the encoded record."""
 
     round_number: int
     cluster_id: bytes
@@ -50,7 +54,7 @@ class Prepared:
 
 @value()
 class Formed:
-    """A member, for good. ``record`` stays: the catalog's first state is made from it."""
+    """The node permanently belongs to this cluster. The catalog starts from ``record``."""
 
     cluster_id: bytes
     record: bytes
@@ -61,13 +65,14 @@ Formation = Empty | Prepared | Formed
 
 @value()
 class Identity:
-    """What the identity file says. ``boot``: raised by each start. ``epoch``: raised by ``sos recover``.
+    """The contents of the identity file.
 
-    ``recovered``: the list of survivors that ``sos recover`` made, as a log entry's payload; else empty.
-    ``left_behind``: the epoch in which others went on without this node, if it heard of one; else 0.
-    ``repaired``: the last entry that ``sos recover`` could still use here, until another survivor tells what came after; 0 if
-    nothing was lost.
-    ``knows_more``: it has acknowledged entries that a majority forgot.
+    - ``boot`` increases with each start, and ``epoch`` with each `sos recover`.
+    - ``recovered`` is the survivor list from `sos recover` as a log entry's payload, or empty.
+    - ``left_behind`` is the epoch in which the cluster went on without this node, or 0.
+    - ``repaired`` is the last entry that `sos recover` could salvage here, until another survivor
+      supplies the later ones. It is 0 if nothing was lost.
+    - ``knows_more`` means that the node has acknowledged entries that a majority lost.
     """
 
     name: str
@@ -129,9 +134,10 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
 
 
 def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
-    """The identity and where its file was made; None if the bytes fail their checks. Raises: MadeByNewer.
+    """Return the identity and the inode that it was written to, or None if the bytes are corrupt.
 
-    Its version stands for the whole directory: marks, notes and hints that have none of their own change with it.
+    The file's version covers the whole directory, including the files that have no version of their
+    own. Raises: MadeByNewer.
     """
     document = decode_document(data)
     if document is None:

@@ -1,7 +1,9 @@
-"""A node whose command line names nobody else: a new cluster, or the first node of one that grew, without its disk.
+"""Safeguards for a node whose command line names no other node.
 
-Started before the others with an empty directory it cannot tell which; if it begins a cluster, its clients see an
-empty store. So it listens first for members that know it, and is warned of while it still has its disk.
+With an empty directory, such a node is either a new cluster or the first node of a grown cluster
+that has lost its disk. If it wrongly forms a new cluster, its clients see an empty store. It
+therefore first listens for former peers, and the status warns about the command line while the disk
+is intact.
 """
 
 from __future__ import annotations
@@ -12,19 +14,21 @@ from sos.raft.members import MemberList
 
 
 def listens_s(config: Config) -> float:
-    """For how long an empty one listens before it begins a cluster. Without a cluster key it never let anybody in."""
+    """Return how long an empty node listens for former peers. Without a cluster key it had none."""
     return config.test.alone_s if config.secrets.cluster_key else 0.0
 
 
 def warnings(config: NodeConfig, members: MemberList) -> list[str]:
-    """What a member of a grown cluster would do without its disk, and the flags that keep it from that."""
+    """Warn if this member would form a new cluster after losing its disk, and suggest flags."""
     others = ",".join(member.address for member in members.members if member.name != config.name)
     if not others or config.join or len(config.seeds) > 1:
         return []
     listen = str(config.listen)
-    if is_loopback(listen):  # the default, where its --seeds were forgotten
+    # Loopback is the default address, as when --seeds was left out, so suggest the listed address.
+    if is_loopback(listen):
         listen = next((one.address for one in members.members if one.name == config.name), listen)
     return [
-        f"the command line of {config.name} names nobody else: without its disk, and started before the others, it "
-        f"would begin a new, empty cluster; start it with `--join {others} --listen {listen}`"
+        f"the command line of {config.name} names nobody else: if it lost its disk and started "
+        f"before the others, it would begin a new, empty cluster; start it with `--join {others} "
+        f"--listen {listen}`"
     ]

@@ -227,7 +227,12 @@ class FileJournal:
         self._vote.keep_spares()
         store = self._store
         segment = store.last_segment
-        if segment is None or store.failed or store.must_cut or self._commit_index >= store.stop:
+        if (
+            segment is None
+            or store.failed
+            or store.must_truncate
+            or self._commit_index >= store.stop
+        ):
             return
         progress = Progress(
             commit_index=self._commit_index,
@@ -269,7 +274,7 @@ class FileJournal:
 
         Raises: DiskFull (nothing is lost; call again when there is space), FatalStop.
         """
-        if not self._pending and not self._store.must_cut:
+        if not self._pending and not self._store.must_truncate:
             return
         try:
             self._store.write(self._pending)

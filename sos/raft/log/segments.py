@@ -55,7 +55,9 @@ class SegmentStore:
         self._failed = False
         self.first = log.positions.first_index
         self.stop = self.first + len(log.positions.offsets)
-        self.must_cut = False  # Whether the disk still holds truncated entries from ``stop`` on.
+        self.must_truncate = (
+            False  # Whether the disk still holds truncated entries from ``stop`` on.
+        )
 
     @property
     def last_segment(self) -> Segment | None:
@@ -81,7 +83,7 @@ class SegmentStore:
         done = 0
         try:
             failpoints.hit("journal.append.before_sync")
-            while done < len(pending) or self.must_cut:
+            while done < len(pending) or self.must_truncate:
                 tail = self._tail
                 count = 0 if tail is None else _fitting(pending, done, tail.free_bytes)
                 if tail is not None and count:
@@ -110,14 +112,14 @@ class SegmentStore:
         assert self.first < stop < self.stop
         self._positions.drop_from(stop - self.first)
         self.stop = stop
-        self.must_cut = True
+        self.must_truncate = True
         self._tail = None
 
     def restart(self, first: int) -> None:
         """Start an empty log at ``first``. The old log stays on disk until the next ``write``."""
         self._positions.drop_from(0)
         self._positions.first_index = self.first = self.stop = first
-        self.must_cut = False
+        self.must_truncate = False
         self._tail = None
 
     def _append(self, segment: Segment, entries: list[Entry]) -> None:
@@ -169,7 +171,7 @@ class SegmentStore:
             file=file,
         )
         self._supersede(segment, is_base=is_base)
-        self.must_cut = False
+        self.must_truncate = False
         self._tail = segment
         self._zeroed_to = header.filled_bytes
         self._count_written(segment, entries)
@@ -314,7 +316,7 @@ def _parse_run(data: bytes, segment: Segment, first: int, count: int) -> list[En
         head = parse_record(view, at, segment.seed)
         if head is None or head.log_index != index:
             raise FatalStop(
-                f"entry {index} in {segment.path} was good and no longer is", exit_code=EXIT_DAMAGE
+                f"entry {index} in {segment.path} has become corrupt", exit_code=EXIT_DAMAGE
             )
         start = at + RECORD_BYTES
         at = start + head.payload_bytes

@@ -1,7 +1,7 @@
 """One TCP connection between two nodes: a handshake followed by authenticated frames.
 
 During the handshake, the connection reads exactly the bytes of the next fixed-size message, so an
-unauthenticated socket holds less than 1 KiB. The connection's ``Switchboard`` decides which peers
+unauthenticated socket holds less than 1 KiB. The connection's ``ConnectionOwner`` decides which peers
 to accept and which of several connections to keep.
 """
 
@@ -51,7 +51,7 @@ class Stage(Enum):
     CLOSED = "closed"
 
 
-class Switchboard(Protocol):
+class ConnectionOwner(Protocol):
     """Makes the decisions for a connection and receives its events, in the loop's thread."""
 
     def own_claim(self, connection: Connection) -> Claim | None:
@@ -92,12 +92,12 @@ class Ended:
     by_peer: bool = False
     detail: int = 0
     wrong_frame: bool = False
-    by_design: bool = False  # This node is reconnecting or has a better connection.
+    is_intended: bool = False  # This node is reconnecting or has a better connection.
 
     @property
     def is_ordinary(self) -> bool:
         """Whether this is routine and needs no attention from an operator."""
-        return self.by_design or self.refusal in HARMLESS
+        return self.is_intended or self.refusal in HARMLESS
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -105,7 +105,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def __init__(
         self,
-        switchboard: Switchboard,
+        owner: ConnectionOwner,
         *,
         keys: KeyRing,
         nonce: bytes,
@@ -126,20 +126,20 @@ class Connection(asyncio.BufferedProtocol):
         self.skew_ms: int | None = None
         self.clock_base_ms = 0.0  # The local wall clock minus the monotonic clock at that time.
         # Whether both nodes are formed and in the same cluster. Set when the connection opens.
-        self.joint = False
+        self.is_same_cluster = False
         # Done once the connection is open or has ended.
         self.settled: asyncio.Future[None] = loop.create_future()
         self.created_at = self.heard_at = self.sent_at = loop.time()
         # Silence before this time is ignored, because this process may have been stalled.
-        self.excused_at = self.created_at
+        self.stalled_at = self.created_at
         self._loop = loop
-        self._switchboard = switchboard
+        self._owner = owner
         self._keys = keys
         own, *others = keys.spellings
         self._handshake = Handshake(
             dialing=wanted is not None, key=own, nonce=nonce, other_spellings=others
         )
-        self._transport: asyncio.Transport | None = None
+        self.transport: asyncio.Transport | None = None
         self._message = bytearray(MESSAGE_BYTES)
         self._expected = HELLO_BYTES
         self._filled = 0
@@ -154,7 +154,7 @@ class Connection(asyncio.BufferedProtocol):
     # --- asyncio ----------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are not subclasses of asyncio's.
-        made = self._transport = cast(asyncio.Transport, transport)
+        made = self.transport = cast(asyncio.Transport, transport)
         sock = made.get_extra_info("socket")
         if sock is not None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -200,7 +200,7 @@ class Connection(asyncio.BufferedProtocol):
         """Queue a frame for the end of this loop iteration. Returns False if it cannot be
         queued.
         """
-        transport, writer = self._transport, self._writer
+        transport, writer = self.transport, self._writer
         if self.stage is not Stage.OPEN or transport is None or writer is None:
             return False
         size = len(payload)
@@ -213,24 +213,24 @@ class Connection(asyncio.BufferedProtocol):
             self.flush()
         elif not self._flush_due:
             self._flush_due = True
-            self._loop.call_soon(self._flush_turn)
+            self._loop.call_soon(self._flush_scheduled)
         return True
 
     def refuse(self, refusal: Refusal) -> None:
         """Send the refusal to the peer and close."""
-        if self._transport is not None and self.stage is not Stage.CLOSED:
-            self._transport.write(self._handshake.refusal(refusal))
+        if self.transport is not None and self.stage is not Stage.CLOSED:
+            self.transport.write(self._handshake.refusal(refusal))
         ended = Ended(refusal.text, refusal=refusal.code, detail=refusal.detail)
-        self.close(ended, gently=True)
+        self.close(ended, graceful=True)
 
-    def close(self, ended: Ended, *, gently: bool = False) -> None:
-        """Close now and ignore further input. With ``gently``, written bytes are still
+    def close(self, ended: Ended, *, graceful: bool = False) -> None:
+        """Close now and ignore further input. With ``graceful``, written bytes are still
         delivered.
         """
-        transport = self._transport
+        transport = self.transport
         self._end(ended)
         if transport is not None:
-            if gently:
+            if graceful:
                 transport.close()
             else:
                 transport.abort()
@@ -239,6 +239,12 @@ class Connection(asyncio.BufferedProtocol):
     def version(self) -> int:
         """The negotiated version of the node protocol, or 0 before negotiation."""
         return self._handshake.version
+
+    @property
+    def queued_bytes(self) -> int:
+        """The bytes that were accepted for sending and have not reached the kernel."""
+        buffered = 0 if self.transport is None else self.transport.get_write_buffer_size()
+        return self._out_bytes + buffered
 
     def shrink(self) -> None:
         """Release the buffer space that large frames needed."""
@@ -254,7 +260,7 @@ class Connection(asyncio.BufferedProtocol):
         if self.wanted is not None:
             self._keys.confirm(self.remote, self._handshake.key)
         if isinstance(opened, Refusal):
-            self.close(self._switchboard.take_refusal(opened))
+            self.close(self._owner.take_refusal(opened))
         elif self.stage is Stage.CLAIM and isinstance(opened, Claim):
             self._on_claim(opened)
         elif self.stage is Stage.ACCEPTANCE and isinstance(opened, Acceptance):
@@ -263,31 +269,31 @@ class Connection(asyncio.BufferedProtocol):
             raise HandshakeFailed(RefusalCode.NOT_A_NODE)
 
     def _on_hello(self, message: bytes) -> None:
-        assert self._transport is not None
+        assert self.transport is not None
         self._handshake.take_hello(message)
         self.stage = Stage.CLAIM
         if self.wanted is None:
-            self._transport.write(self._handshake.hello())
+            self.transport.write(self._handshake.hello())
         else:
             self._handshake.key = self._keys.choose(self.remote)
             self._send_claim()
 
     def _send_claim(self) -> bool:
-        assert self._transport is not None
-        claim = self._switchboard.own_claim(self)
+        assert self.transport is not None
+        claim = self._owner.own_claim(self)
         if claim is None:
-            self.close(Ended("another connection was faster", by_design=True))
+            self.close(Ended("another connection was faster", is_intended=True))
             return False
         self.number = claim.connection
-        self._transport.write(self._handshake.claim(claim))
+        self.transport.write(self._handshake.claim(claim))
         return True
 
     def _on_claim(self, claim: Claim) -> None:
-        assert self._transport is not None
+        assert self.transport is not None
         if self.wanted is None:
             self.number = claim.connection
         self.peer = claim
-        refusal = self._switchboard.judge_claim(self, claim)
+        refusal = self._owner.judge_claim(self, claim)
         if refusal is not None:
             self.refuse(refusal)
         elif self.wanted is None:
@@ -296,24 +302,24 @@ class Connection(asyncio.BufferedProtocol):
                 self._set_up_session()
         else:
             self._set_up_session()
-            self._transport.write(self._handshake.acceptance())
+            self.transport.write(self._handshake.acceptance())
             self._open()
 
     def _on_handshake_failed(self, failure: HandshakeFailed) -> None:
         code = failure.code
-        if self._transport is not None and code is RefusalCode.OTHER_KEY and self.wanted is None:
+        if self.transport is not None and code is RefusalCode.OTHER_KEY and self.wanted is None:
             # The dialer cannot verify this message's MAC either, which shows it that the keys
             # differ.
             self.refuse(Refusal(code=code))
         elif code is RefusalCode.OTHER_KEY and self._keys.reject(self.remote, self._handshake.key):
             self.has_untried_key = True
-            self.close(Ended("trying another spelling of the cluster key", by_design=True))
+            self.close(Ended("trying another spelling of the cluster key", is_intended=True))
         else:
             # The hello shows the peer which versions this node supports.
-            gently = code is RefusalCode.OTHER_VERSION
-            if gently and self._transport is not None and self.wanted is None:
-                self._transport.write(self._handshake.hello())
-            self.close(Ended(str(failure), refusal=code), gently=gently)
+            graceful = code is RefusalCode.OTHER_VERSION
+            if graceful and self.transport is not None and self.wanted is None:
+                self.transport.write(self._handshake.hello())
+            self.close(Ended(str(failure), refusal=code), graceful=graceful)
 
     def _set_up_session(self) -> None:
         keys = self._handshake.session_keys()
@@ -325,7 +331,7 @@ class Connection(asyncio.BufferedProtocol):
         self.stage = Stage.OPEN
         self.was_opened = True
         self.heard_at = self._loop.time()
-        self._switchboard.opened(self)
+        self._owner.opened(self)
         if not self.settled.done():
             self.settled.set_result(None)
 
@@ -335,7 +341,7 @@ class Connection(asyncio.BufferedProtocol):
         assert reader is not None
         self.heard_at = self._loop.time()
         reader.filled(nbytes)
-        received = self._switchboard.received
+        received = self._owner.received
         try:
             while (payload := reader.take()) is not None:
                 if reader.channel != CHANNEL_PING:
@@ -345,17 +351,17 @@ class Connection(asyncio.BufferedProtocol):
         except FrameError as error:
             self.close(Ended(str(error), wrong_frame=True))
 
-    def _flush_turn(self) -> None:
+    def _flush_scheduled(self) -> None:
         self._flush_due = False
         self.flush()
 
     def flush(self) -> None:
         """Write the queued frames."""
-        if not self._out or self._transport is None or self.stage is not Stage.OPEN:
+        if not self._out or self.transport is None or self.stage is not Stage.OPEN:
             return
         parts, self._out, self._out_bytes = self._out, [], 0
         self.sent_at = self._loop.time()
-        self._transport.writelines(parts)
+        self.transport.writelines(parts)
 
     def _end(self, ended: Ended) -> None:
         if self.stage is Stage.CLOSED:
@@ -363,6 +369,6 @@ class Connection(asyncio.BufferedProtocol):
         self.stage = Stage.CLOSED
         self.ended = ended
         self._out, self._out_bytes = [], 0
-        self._switchboard.closed(self)
+        self._owner.closed(self)
         if not self.settled.done():
             self.settled.set_result(None)

@@ -144,7 +144,7 @@ class FrameReader:
             return None
         (length,) = _LENGTH.unpack_from(self._buffer, start)
         if not _OVERHEAD_BYTES <= length <= FRAME_BYTES_MAX:
-            raise FrameError(f"a frame of {length} bytes")
+            raise FrameError(f"invalid frame length: a frame of {length} bytes")
         whole = _LENGTH.size + length
         if have < whole:
             if whole > len(self._buffer):

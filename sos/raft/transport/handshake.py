@@ -14,7 +14,7 @@ sender supports. The highest common version governs everything after it. The MAC
 so an attacker cannot force a downgrade.
 
 Each direction then has its own session key for ``frames``. Traffic is authenticated but not
-encrypted. ``identity_policy`` decides whether to accept a claim.
+encrypted. ``identity_rules`` decides whether to accept a claim.
 """
 
 from __future__ import annotations
@@ -22,14 +22,12 @@ from __future__ import annotations
 import hmac
 import re
 import struct
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import field, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from enum import Enum
 from typing import Final
 
-from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.values import value
-from sos.raft import epochs
 from sos.raft.api import NodeId
 
 VERSION: Final = 2  # The highest supported version. It differs from version 1 in the MAC of frames.
@@ -89,39 +87,58 @@ class RefusalCode(Enum):
 HARMLESS: Final = frozenset({RefusalCode.STALE_CONNECTION, RefusalCode.CROSSING_CONNECTION})
 
 _TEXTS: Final[Mapping[RefusalCode, str]] = {
-    RefusalCode.NO_KNOWN_REASON: "it refuses, for a reason that only a newer sos knows: look at its log",
-    RefusalCode.OTHER_KEY: "its cluster key is another one: give every node the same SOS_CLUSTER_KEY",
-    RefusalCode.OTHER_VERSION: "it speaks another version of the node protocol: run one version of sos",
+    RefusalCode.NO_KNOWN_REASON: "it refuses for a reason that only a newer sos knows: check its log",
+    RefusalCode.OTHER_KEY: "its cluster key is different: give every node the same SOS_CLUSTER_KEY",
+    RefusalCode.OTHER_VERSION: (
+        "it speaks another version of the node protocol: run the same version of sos on every node"
+    ),
     RefusalCode.SELF: "the address leads back to this node: correct it in the seed list or the command",
-    RefusalCode.DUPLICATE_IDENTITY: "two processes run with one identity: a data directory was copied; stop one of them",
-    RefusalCode.SAME_NAME: "it carries this node's own name: give each node of a cluster a name of its own",
-    RefusalCode.NAME_TAKEN: "two nodes carry this name: give each node of a cluster a name of its own",
-    RefusalCode.OTHER_NAME: "another node answers at this address: correct name or address, in the seed list or the command",
+    RefusalCode.DUPLICATE_IDENTITY: (
+        "two processes have the same identity because a data directory was copied: stop one of them"
+    ),
+    RefusalCode.SAME_NAME: "it has the same name as this node: give each node of a cluster a unique name",
+    RefusalCode.NAME_TAKEN: "two nodes carry this name: give each node of a cluster a unique name",
+    RefusalCode.OTHER_NAME: (
+        "another node answers at this address: correct the name or address in the seed list or "
+        "the command"
+    ),
     RefusalCode.OTHER_CLUSTER: "it belongs to another cluster: a node joins only with an empty data directory",
     RefusalCode.CLOCK_SKEW: "the clocks differ by more than 15 minutes: set them",
-    RefusalCode.OLD_EPOCH: "it stayed behind a `sos recover` of this cluster: run that command there, too, if it names that "
-    "node, else `sos rejoin DIR`",
-    RefusalCode.NEW_EPOCH: "this node stayed behind a `sos recover` of its cluster: stop it and run that command here, too, "
-    "if it names this node, else `sos rejoin DIR`",
-    RefusalCode.OTHER_EPOCH: "a `sos recover` went on with other nodes there than here. A node that waits with a damaged directory "
-    "keeps its blobs by `sos rejoin DIR --force`, once the others serve. Else each side is a cluster of its own: "
-    "stop the side that is to give up what it has, move its directories away, and start its nodes empty, with `--join` to the other",
+    RefusalCode.OLD_EPOCH: (
+        "it stayed behind a `sos recover` of this cluster: if that command lists the node, run "
+        "it there too; otherwise run `sos rejoin DIR` there"
+    ),
+    RefusalCode.NEW_EPOCH: (
+        "this node stayed behind a `sos recover` of its cluster: stop it, and run that command "
+        "here too if it names this node; otherwise run `sos rejoin DIR`"
+    ),
+    RefusalCode.OTHER_EPOCH: (
+        "the two sides were recovered (`sos recover`) with different nodes. A node that waits "
+        "with a damaged directory keeps its blobs with `sos rejoin DIR --force` once the others "
+        "serve. Otherwise each side is a separate cluster: stop the side whose data you will "
+        "discard, move its directories away, and start its nodes empty with `--join` to the "
+        "other side"
+    ),
     RefusalCode.REMOVED: "a node answers there that was removed from the cluster: stop it",
-    RefusalCode.OLD_BOOT: "its disk was put back to an older state: it has to come back as an empty member",
+    RefusalCode.OLD_BOOT: "its disk was put back to an older state: it must rejoin as an empty member",
     RefusalCode.STALE_CONNECTION: "a newer connection is open",
     RefusalCode.CROSSING_CONNECTION: "both sides dialed at once",
     RefusalCode.NOT_A_NODE: "it does not speak the node protocol of sos",
 }
 
-_TOLD: Final = {
-    RefusalCode.REMOVED: "it says that this node was removed from the cluster: `sos rejoin DIR` makes it an empty one that "
-    "`sos member add` lets in again",
-    RefusalCode.OLD_BOOT: "it knows this node in a newer state: this node's disk was put back to an older one, and it comes back "
-    "as an empty member once the others run without it",
+_TEXTS_FOR_REFUSED: Final = {
+    RefusalCode.REMOVED: (
+        "it says that this node was removed from the cluster: `sos rejoin DIR` resets this node, "
+        "and `sos member add` then adds it again"
+    ),
+    RefusalCode.OLD_BOOT: (
+        "it has seen a newer state of this node: this node's disk was put back to an older "
+        "state, and it rejoins as an empty member once the others run without it"
+    ),
 }
 
 # A code describes the refused node, so these codes are reversed from that node's point of view.
-_TURNED: Final = {
+_MIRRORED: Final = {
     RefusalCode.OLD_EPOCH: RefusalCode.NEW_EPOCH,
     RefusalCode.NEW_EPOCH: RefusalCode.OLD_EPOCH,
 }
@@ -149,12 +166,12 @@ class Refusal:
     @property
     def told_text(self) -> str:
         """The problem and its remedy from the refused node's point of view."""
-        return _TOLD.get(self.code, self.text)
+        return _TEXTS_FOR_REFUSED.get(self.code, self.text)
 
     @property
-    def turned(self) -> Refusal:
+    def mirrored(self) -> Refusal:
         """This refusal from the refused node's point of view."""
-        return replace(self, code=_TURNED.get(self.code, self.code))
+        return replace(self, code=_MIRRORED.get(self.code, self.code))
 
 
 class HandshakeFailed(Exception):
@@ -255,8 +272,8 @@ class Handshake:
             theirs, ours = _range(lowest, highest), _range(VERSION_LOWEST, VERSION)
             raise HandshakeFailed(
                 RefusalCode.OTHER_VERSION,
-                f"it speaks version {theirs} of the node protocol, this node version {ours}: upgrade the older of the "
-                "two by way of a release that speaks both",
+                f"it speaks version {theirs} of the node protocol, this node version {ours}: "
+                "upgrade the older node through a release that supports both",
             )
         self.version = common
         # On both sides, the transcript starts with the dialer's hello.
@@ -370,110 +387,3 @@ def _range(lowest: int, highest: int) -> str:
 
 def _text(padded: bytes) -> str:
     return padded.rstrip(b"\0").decode("ascii")
-
-
-@value()
-class LiveLink:
-    """The facts about an open connection that ``judge`` needs."""
-
-    node: NodeId
-    boot: int
-    session: bytes
-    connection: int
-    is_silent: bool = False  # Whether it has been silent for longer than the dead-peer timeout.
-
-
-@value()
-class Acquaintances:
-    """What this node knows about its peers when it checks a claim."""
-
-    members: Collection[NodeId] = ()
-    removed: Collection[NodeId] = ()
-    # The highest boot number seen from each peer.
-    boots: Mapping[NodeId, int] = field(default_factory=dict)
-    live: Collection[LiveLink] = ()
-
-
-def skew_ms(claim: Claim, wall_ms: int) -> int:
-    """Return how far the peer's clock is ahead of the local one, ignoring the transit time."""
-    return claim.wall_ms - wall_ms
-
-
-def judge(
-    local: LocalIdentity,
-    session: bytes,
-    claim: Claim,
-    *,
-    wanted: str | None,
-    wall_ms: int,
-    known: Acquaintances,
-) -> Refusal | None:
-    """Return the reason to refuse a peer that has proved the key and sent ``claim``, or None.
-
-    ``wanted`` is the dialed name or ``ANY_NAME``, and None on the accepting side. An unknown
-    incarnation is accepted, because a wiped node could otherwise never rejoin. Clock skew is a
-    reason only while one of the two nodes is unformed.
-    """
-    code = _identity_trouble(local, session, claim, wanted) or _cluster_trouble(
-        local, claim, wall_ms, known
-    )
-    if code is not None:
-        return Refusal(code=code, detail=max(local.epoch, claim.epoch) if code in _TURNED else 0)
-    return _live_trouble(claim, known)
-
-
-def _identity_trouble(
-    local: LocalIdentity, session: bytes, claim: Claim, wanted: str | None
-) -> RefusalCode | None:
-    if claim.node == local.node:
-        return RefusalCode.SELF if claim.session == session else RefusalCode.DUPLICATE_IDENTITY
-    if claim.name == local.name:
-        return RefusalCode.SAME_NAME
-    if (wanted and claim.name != wanted) or claim.wanted not in ("", local.name):
-        return RefusalCode.OTHER_NAME
-    return None
-
-
-def _cluster_trouble(
-    local: LocalIdentity, claim: Claim, wall_ms: int, known: Acquaintances
-) -> RefusalCode | None:
-    if local.cluster_id is None or claim.cluster_id is None:
-        if abs(skew_ms(claim, wall_ms)) > CLOCK_SKEW_S_MAX * 1000:
-            return RefusalCode.CLOCK_SKEW
-    elif claim.cluster_id != local.cluster_id:
-        return RefusalCode.OTHER_CLUSTER
-    elif claim.epoch != local.epoch:
-        return _epoch_trouble(local.epoch, claim, known)
-    if claim.node in known.removed:
-        return RefusalCode.REMOVED
-    if claim.boot < known.boots.get(claim.node, 0):
-        return RefusalCode.OLD_BOOT
-    return None
-
-
-def _epoch_trouble(own: int, claim: Claim, known: Acquaintances) -> RefusalCode:
-    count, own_count = epochs.count_of(claim.epoch), epochs.count_of(own)
-    if count < own_count:
-        return RefusalCode.OLD_EPOCH
-    if epochs.leaves_behind(claim.epoch, claim.node, own=own, members=known.members):
-        return RefusalCode.NEW_EPOCH
-    is_removed = count > own_count and claim.node in known.removed
-    return RefusalCode.REMOVED if is_removed else RefusalCode.OTHER_EPOCH
-
-
-def _live_trouble(claim: Claim, known: Acquaintances) -> Refusal | None:
-    for link in known.live:
-        if link.node == claim.node:
-            if link.session == claim.session:
-                if claim.connection <= link.connection:
-                    return Refusal(code=RefusalCode.STALE_CONNECTION, detail=link.connection)
-            # A process with a later boot number may be a disk image of the node that is still
-            # running.
-            elif link.boot == claim.boot or not link.is_silent:
-                return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
-        elif link.node.partition("@")[0] == claim.name and (
-            # A member may take its name over from a non-member, but not the reverse.
-            claim.node not in known.members or link.node in known.members
-        ):
-            return Refusal(code=RefusalCode.NAME_TAKEN)
-    return None

@@ -13,16 +13,16 @@ from typing import Final
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.net.resolver import Resolved
 from sos.net.sockets import adopt
-from sos.raft.transport.connection import Connection, Ended, Switchboard
+from sos.raft.transport.connection import Connection, ConnectionOwner, Ended
 from sos.raft.transport.dialer import connect
 from sos.raft.transport.handshake import Claim, Refusal, RefusalCode
 
-NOBODY: Final = "?"
+PROBE_NAME: Final = "?"
 UNTOLD: Final = "a node of release 0.1"  # That release does not send its node id in a refusal.
 
 
-class _Question:
-    """The ``Switchboard`` of a probe connection, which never opens."""
+class _Probe:
+    """The ``ConnectionOwner`` of a probe connection, which never opens."""
 
     def __init__(self, claim: Claim) -> None:
         self.node = ""
@@ -36,7 +36,7 @@ class _Question:
 
     def take_refusal(self, refusal: Refusal) -> Ended:
         self.node = refusal.node or UNTOLD
-        return Ended(refusal.text, by_design=True)
+        return Ended(refusal.text, is_intended=True)
 
     def opened(self, connection: Connection) -> None:
         """Never called, because every claim is refused."""
@@ -49,7 +49,7 @@ class _Question:
 
 
 async def who_answers(
-    addresses: Resolved, claim: Claim, new_connection: Callable[[Switchboard], Connection]
+    addresses: Resolved, claim: Claim, new_connection: Callable[[ConnectionOwner], Connection]
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
@@ -63,16 +63,16 @@ async def who_answers(
                 sock = await connect(loop, family, address)
         except OSError:  # This includes TimeoutError.
             continue
-        question = _Question(claim)
-        connection = new_connection(question)
+        probe = _Probe(claim)
+        connection = new_connection(probe)
         try:
             await adopt(sock, connection)
             await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
         except OSError:
             sock.close()
         finally:
-            connection.close(Ended("it was only asked who it is", by_design=True))
+            connection.close(Ended("the identity probe is finished", is_intended=True))
         if connection.has_untried_key:
             return await who_answers([(family, address)], claim, new_connection)
-        return question.node
+        return probe.node
     return None

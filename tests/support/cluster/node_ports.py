@@ -1,4 +1,4 @@
-"""Core-to-core connections over real sockets, in one process: helpers of the transport's and formation's tests."""
+"""Helpers that run several node transports over real sockets in one process."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.support.unreached import Unreached
 KEY = b"the cluster key of these tests"
 CLUSTER = b"c" * 16
 DEADLINE_S = 10.0
-# None twice: a port may be free for a moment between two lives of its node.
+# No port is handed out twice, because a port is briefly free while its node restarts.
 _PORTS = iter(range(*own_ports()))
 
 
 def listening_socket(port: int = 0) -> socket.socket:
-    """A listener on loopback, on a port that outgoing connections never take."""
+    """Listen on a loopback port outside the range that outgoing connections use."""
     while True:
         sock = socket.socket()
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -49,7 +49,7 @@ def node_id(name: str, incarnation: int = 0) -> str:
 
 
 async def until(condition: Callable[[], bool], what: str, deadline_s: float = DEADLINE_S) -> None:
-    """Wait for ``condition``; fails with ``what`` after the deadline."""
+    """Wait for ``condition``, and fail with ``what`` after the deadline."""
     loop = asyncio.get_running_loop()
     end = loop.time() + deadline_s
     while not condition():
@@ -60,7 +60,7 @@ async def until(condition: Callable[[], bool], what: str, deadline_s: float = DE
 
 @dataclass
 class Recorder:
-    """A RaftHandler that writes down what happens."""
+    """A RaftHandler that records its calls."""
 
     events: list[tuple[str, str]] = field(default_factory=list)
     frames: list[tuple[str, bytes]] = field(default_factory=list)
@@ -135,14 +135,14 @@ def make_node(
 
 
 async def start_all(*nodes: Node) -> None:
-    """Start them, each dialing all others."""
+    """Start the nodes, each dialing all of the others."""
     for node in nodes:
         node.transport.set_peers({other.id.partition("@")[0]: other.address for other in nodes})
         await node.transport.start()
 
 
 async def connected(*nodes: Node) -> None:
-    """Wait until each is connected to all others."""
+    """Wait until each node is connected to all of the others."""
     wanted = {node.id for node in nodes}
     await until(
         lambda: all(set(node.transport.connected()) == wanted - {node.id} for node in nodes),

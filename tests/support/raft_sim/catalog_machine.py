@@ -1,8 +1,8 @@
-"""The real catalog in real LMDB under the simulated engines.
+"""The real catalog on real LMDB as the state machine of a simulated Raft node.
 
-LMDB does its own I/O, so a power cut is modelled by its contract (``metasync=False``: the last transaction may be
-taken back, never torn): the two meta pages as they were before the last commit. That LMDB honours the contract is
-the crash tests' business.
+LMDB does its own I/O, so power loss is modelled by its contract: with ``metasync=False``, the last
+transaction may be rolled back but is never torn. The model restores the two meta pages from before
+the last commit. The crash tests check that LMDB keeps that contract.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _DEDUPE_ENTRIES: Final = 100_000
 
 
 class CatalogMachine:
-    """Satisfies the bed's ``Machine`` with a ``CatalogStore``."""
+    """Implements ``Machine`` with a ``CatalogStore``."""
 
     remembers = True
 
@@ -45,15 +45,16 @@ class CatalogMachine:
         record = samples.formation()
         CatalogStore.create(self._directory, _formation(record, members)).close()
         self._store: CatalogStore | None = None
-        self._metas: bytes | None = None  # before the last commit, while that is not synced
+        # The meta pages from before the last commit, until it is synced.
+        self._metas: bytes | None = None
         self._copies = 0
         self._observe: Observe = lambda entry, digest: None
-        # Index, term, durable index, digest, members: of a dead process.
+        # The index, term, durable index, digest and members to report while the process is down.
         self._shown = (1, 0, 0, b"", members)
         self.open(self._observe)
         self.died(power=False)
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
     def open(self, observe: Observe) -> None:
         self._observe = observe
         self._store = CatalogStore.open(self._directory, dedupe_entries=_DEDUPE_ENTRIES)
@@ -72,7 +73,7 @@ class CatalogMachine:
             self.died(power=False)
 
     def trouble(self) -> str | None:
-        """Every record and both digests, recomputed."""
+        """Verify every record and recompute both digests."""
         assert self._store is not None
         self._copies += 1
         path = self._home / f"scan-{self._copies}"
@@ -85,7 +86,7 @@ class CatalogMachine:
         return None
 
     def remove(self) -> None:
-        """Leave nothing behind."""
+        """Delete the catalog's files."""
         self.died(power=False)
         shutil.rmtree(self._home)
 
@@ -179,11 +180,13 @@ class CatalogMachine:
 
     # --- operations -------------------------------------------------------------------------------
     def written_at(self, key: int) -> int | None:
-        """A delete leaves no index behind."""
+        """Always None, because a delete leaves no index in the catalog."""
         return None
 
     def encode(self, number: int, padding: int) -> bytes:
-        """Puts, conditional puts and deletes over few keys; now and then the bucket, which begins missing."""
+        """Encode a put, conditional put or delete on a few keys, or occasionally create the
+        bucket.
+        """
         key = f"key/{number % KEYS}"
         command: Command = samples.put(key, samples.inline_body(number, bytes(padding)))
         if number % 40 == 1:
@@ -226,5 +229,5 @@ def _formation(record: FormationRecord, members: MemberList) -> FormationRecord:
 
 
 def _memory_directory() -> str | None:
-    """A file system in memory, if there is one: the simulated syncs need no real disk."""
+    """Return an in-memory file system if one exists, because syncs are simulated anyway."""
     return "/dev/shm" if Path("/dev/shm").is_dir() else None

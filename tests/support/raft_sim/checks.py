@@ -1,4 +1,4 @@
-"""The promises, checked at every step; a violation names the promise of ``faults.md`` section 1."""
+"""Checks the promises at every step. Each violation names the id of the broken promise."""
 
 from __future__ import annotations
 
@@ -20,16 +20,17 @@ class Violation(AssertionError):
 
 @dataclass(slots=True)
 class Checker:
-    """What all nodes together have said so far."""
+    """The history that all nodes together have reported so far."""
 
     committed: dict[int, tuple[int, int]] = field(default_factory=dict)  # index -> (term, checksum)
     digests: dict[int, object] = field(default_factory=dict)
     acked: dict[int, int] = field(default_factory=dict)  # index -> operation
     acked_max: int = 0
-    # Key -> index of its last acknowledged write.
+    # Maps each key to the index of its last acknowledged write.
     written: dict[int, int] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)
-    unknown: set[int] = field(default_factory=set)  # an attempt may still take effect
+    # Operations with an attempt that may still take effect.
+    unknown: set[int] = field(default_factory=set)
     places: dict[int, list[int]] = field(default_factory=dict)  # operation -> indexes
     answers: dict[int, object] = field(default_factory=dict)  # operation -> first answer
     number_of: Callable[[bytes], int] = lambda payload: 0
@@ -42,7 +43,10 @@ class Checker:
         self.violations.append(Violation(promise, what))
 
     def applied(self, node: str, entry: LogEntry, digest: object) -> bool:
-        """``node`` applied ``entry``; True if it is the first to. ``digest`` is None where it is not known."""
+        """Record that ``node`` applied ``entry``, and return True if it is the first node to do so.
+
+        ``digest`` is None if it is unknown.
+        """
         mark = (entry.term, zlib.crc32(entry.payload))
         known = self.committed.setdefault(entry.index, mark)
         if known != mark:
@@ -78,13 +82,15 @@ class Checker:
 
     def was_refused(self, operation: int) -> None:
         if operation in self.unknown:
-            return  # a resend: what was refused is this attempt, an earlier one may take effect yet
+            return  # Only this resend was refused. An earlier attempt may still take effect.
         self.refused.add(operation)
         if operation in self.places:
             self.fail("P3", f"operation {operation} was refused after it took effect")
 
     def was_unknown(self, operation: int) -> None:
-        """Once one attempt was unknown, no later refusal makes the operation's outcome definite."""
+        """Record an unknown attempt. A later refusal cannot make the operation's outcome
+        definite.
+        """
         self.unknown.add(operation)
 
     def leads(self, node: str, term: int) -> None:
@@ -110,7 +116,7 @@ class Checker:
             )
 
     def at_rest(self, node: str, applied: int, digest: object) -> None:
-        """All faults have ended and ``node`` had time."""
+        """Check ``node`` after all faults have ended and it has had time to catch up."""
         if applied < self.acked_max:
             self.fail("P1", f"{node} ends at {applied}, {self.acked_max} was acknowledged")
         elif self.digests.get(applied, digest) != digest:

@@ -1,4 +1,4 @@
-"""A cluster of real engines on simulated edges, and the handles that tests and schedules use."""
+"""A cluster of real Raft nodes on a simulated network, disk and clock, with test controls."""
 
 from __future__ import annotations
 
@@ -32,19 +32,19 @@ JOURNAL = "/journal"
 
 
 class Crash(BaseException):
-    """The process dies here, in the middle of whatever it does. No handler may catch it."""
+    """Kills the simulated process at this point. No handler may catch it."""
 
 
-_FULL_BYTES: Final = 10**5  # left on a full disk: the reserve, which is more than a segment holds
+_FULL_BYTES: Final = 10**5  # The free space of a full disk. This reserve is larger than a segment.
 
 
 class PowerCut(Crash):
-    """The machine dies here."""
+    """Cuts the simulated machine's power at this point."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BedSettings:
-    """Tiny limits: rare branches must be common here."""
+    """Tiny limits, which make rare branches common."""
 
     nodes: int = 3
     machine: Callable[[Bed], Machine] = lambda bed: MapMachine(bed.members)
@@ -69,7 +69,7 @@ class BedSettings:
 
 
 class Host:
-    """One node: a machine with disks, and at times a process on it."""
+    """One simulated machine with its disks, and its process while that is running."""
 
     def __init__(self, bed: Bed, name: str) -> None:
         self.bed = bed
@@ -86,11 +86,13 @@ class Host:
         self.paused = False
         self.busy_until = 0.0
         self.sync_s = SYNC_S
-        self.is_full = False  # as the node sees it coming: no write fails
-        self.crash_in: int | None = None  # disk changes and sends until the process dies
-        self.power_fails_at_write = False  # between the next write and its sync
+        self.is_full = False  # Only the reported free space is low. No write fails.
+        # The number of disk changes and sends until the process dies.
+        self.crash_in: int | None = None
+        self.power_fails_at_write = False  # Cut the power between the next write and its sync.
         self.life = 0
-        self.recovered: MemberList | None = None  # what `sos recover` wrote into the identity
+        # The list that `sos recover` wrote into the identity.
+        self.recovered: MemberList | None = None
         self._inbox: deque[Callable[[RaftNode], None]] = deque()
         self._tick_due = False
         self._fetching = False
@@ -155,7 +157,7 @@ class Host:
         self.world.at(TICK_S, lambda: self._beat(life))
 
     def kill(self, *, power: bool = False) -> None:
-        """kill -9, or with ``power`` the whole machine: what was not synced is lost or torn."""
+        """Kill the process. With ``power``, unsynced data is also lost or torn."""
         if self.raft is not None:
             self._died(power=power)
         elif power:
@@ -168,7 +170,7 @@ class Host:
             self._pump_soon(0.0)
 
     def heal(self) -> None:
-        """Its faults end: process, clock, disk."""
+        """End this host's process, clock and disk faults."""
         self.crash_in = None
         self.power_fails_at_write = self.is_full = False
         self.sync_s = SYNC_S
@@ -198,14 +200,14 @@ class Host:
         self.disk.power_loss(self.world.disk)
         self.machine.died(power=True)
 
-    # --- links of the engine, endpoint of the network ---------------------------------------------
+    # --- Links for Raft, Endpoint for the network -------------------------------------------------
     def send(self, peer: str, frame: bytes, /) -> bool:
         self._step()
         self._look_at(peer, frame)
         return self.bed.network.send(self.name, peer, frame, self.clock.spent_s)
 
     def flush(self) -> None:
-        """Frames leave at once here."""
+        """Do nothing, because frames are sent at once."""
 
     def frame(self, peer: str, data: bytes) -> None:
         self._inbox.append(lambda raft: raft.on_frame(peer, data))
@@ -219,7 +221,7 @@ class Host:
         self._inbox.append(lambda raft: raft.on_disconnected(peer))
         self._pump_soon(0.0)
 
-    # --- turns ------------------------------------------------------------------------------------
+    # --- scheduling -------------------------------------------------------------------------------
     def _beat(self, life: int) -> None:
         if life == self.life and self.raft is not None:
             self.world.at(TICK_S, lambda: self._beat(life))
@@ -237,7 +239,7 @@ class Host:
         self._later(delay_s, self._pump)
 
     def _later(self, delay_s: float, action: Callable[[], None]) -> None:
-        """Unless this process has ended by then."""
+        """Run ``action`` after ``delay_s``, unless the process has ended by then."""
         life = self.life
 
         def act() -> None:
@@ -247,7 +249,7 @@ class Host:
         self.world.at(delay_s, act)
 
     def _pump(self) -> None:
-        """Do what is due, unless the process is busy, paused or dead."""
+        """Deliver pending events and run a due tick, unless the process is busy, paused or dead."""
         if self.raft is None or self.paused:
             return
         if self.world.now < self.busy_until:
@@ -262,7 +264,7 @@ class Host:
             self._after_tick()
 
     def run(self, action: Callable[[RaftNode], object]) -> None:
-        """Let the process do something, which may be its last."""
+        """Run ``action`` in the process, which may crash during it."""
         raft = self.raft
         if raft is None:
             return
@@ -306,7 +308,7 @@ class Host:
             self.run(lambda raft: raft.compact(self.machine.durable_index))
 
     def _guard(self) -> None:
-        """Count disk changes and sends: each is a point to die at."""
+        """Count disk changes and sends, each of which is a possible crash point."""
         self._syncs_seen = self.disk.calls["fsync"] + self.disk.calls["fdatasync"]
         self._writes_seen = self.disk.calls["pwrite"]
         self.disk.on_change = self._step
@@ -333,7 +335,7 @@ class Host:
 
     def _look_at(self, peer: str, frame: bytes) -> None:
         kind = frame[1] if frame[:1] != m.APP_BYTE else 0
-        if kind == 5:  # a vote leaves: it must be the only one of its term, in all lives
+        if kind == 5:  # A node may send only one vote per term, across all of its restarts.
             message = m.decode(frame)
             assert isinstance(message, m.Vote)
             self.bed.checker.voted(self.name, message.term, peer)
@@ -344,7 +346,7 @@ class Host:
             self.world.count("election")
 
     def holds_durably(self, index: int, term: int) -> bool:
-        """Whether the disk, as the journal sees it, has the entry; a dead node's journal still tells."""
+        """Whether the journal has synced the entry. This also works while the node is down."""
         if self.machine.durable_index >= index:
             return True
         journal = self.journal
@@ -353,14 +355,15 @@ class Host:
         return index < journal.first_index or journal.term_at(index) == term
 
     def campaign(self) -> None:
-        """Start an election at once, as if the leader had handed over."""
+        """Start an election at once, as after a leadership transfer."""
         assert self.raft is not None
         self.raft._candidacy._now_term = self.raft.term
         self.run(RaftNode.tick)
 
     # --- snapshots --------------------------------------------------------------------------------
     def _need_snapshot(self, leader: str, index: int) -> None:
-        source = self.bed.hosts.get(leader)  # None: its last words arrive after it lost its disk
+        # None if the leader's last messages arrive after it was wiped.
+        source = self.bed.hosts.get(leader)
         if self._fetching or source is None:
             return
         self._fetching = True
@@ -403,7 +406,7 @@ class Host:
 
 
 class Bed:
-    """A cluster."""
+    """A simulated cluster."""
 
     def __init__(self, seed: int, settings: BedSettings | None = None) -> None:
         self.settings = settings or BedSettings()
@@ -417,7 +420,7 @@ class Bed:
         )
         self.checker = Checker()
         self.resends = False
-        self.is_static = True  # the members stay the same: only then are majorities of them checked
+        self.is_static = True  # Quorums are checked only while the members do not change.
         self.network = Network(self.world, self.names)
         self.sync_every = 20
         self.fetch_s_max = 1.0
@@ -434,9 +437,9 @@ class Bed:
         for host in self.hosts.values():
             host.start()
 
-    # --- handles ----------------------------------------------------------------------------------
+    # --- test controls ----------------------------------------------------------------------------
     def leader(self) -> Host | None:
-        """The running leader of the highest term."""
+        """Return the running leader with the highest term."""
         leaders = [h for h in self.hosts.values() if h.is_running and h.raft and h.raft.is_leader]
         return max(leaders, key=lambda h: h.raft.term if h.raft else 0) if leaders else None
 
@@ -453,7 +456,7 @@ class Bed:
         padding: int = 0,
         then: Callable[[ProposeOutcome], None] | None = None,
     ) -> int:
-        """Propose one operation at ``host``; its outcome is checked."""
+        """Propose one operation at ``host`` and check its outcome."""
         self._operations += 1
         number = self._operations
         self._propose(host, number, host.machine.encode(number, padding), then)
@@ -487,14 +490,14 @@ class Bed:
         host.run(lambda raft: raft.propose(payload, done))
 
     def _resend(self, number: int, payload: bytes) -> None:
-        """The same request again, as a gateway does that has no answer."""
+        """Send the same request again, as a gateway does when it gets no answer."""
         leader = self.leader()
         if leader is not None and self.resends:
             self.world.count("resend")
             self._propose(leader, number, payload, None)
 
     def read(self, host: Host, then: Callable[[int | None], None] | None = None) -> None:
-        """A barrier at ``host`` and then, at that index, the value of one key; both are checked."""
+        """Run a barrier at ``host``, read one key at that index, and check both."""
         acked_before = self.checker.acked_max
         key = acked_before % KEYS
         written_before = self.checker.written.get(key, 0)
@@ -527,7 +530,7 @@ class Bed:
         host.run(lambda raft: raft.barrier(done))
 
     def change_members(self, leader: Host, node: str, *, add: bool) -> None:
-        """Propose the list with, or without, ``node``."""
+        """Propose a member list that adds or removes ``node``."""
         raft = leader.raft
         assert raft is not None
         member = next(member for member in self.members.members if member.node == node)
@@ -542,7 +545,7 @@ class Bed:
 
     # --- checks that see the whole cluster --------------------------------------------------------
     def check_majority(self, host: Host, since: float, what: str) -> None:
-        """P15: who answers has heard, since the question, from a majority, or from a leader who did."""
+        """P15: since the request, the node has heard from a quorum, or from a leader that has."""
         if host.raft is None or not self.is_static:
             return
         needed = len(self.names) // 2 if host.raft.is_leader else 1
@@ -553,34 +556,34 @@ class Bed:
             self.checker.fail("P15", f"{host.name} answered {what} having heard {heard} peers")
 
     def check_durable(self, entry: LogEntry) -> None:
-        """P12: when the first node applies an entry, a majority holds it durably."""
+        """P12: an entry is durable on a quorum when the first node applies it."""
         holders = [h for h in self.hosts.values() if h.holds_durably(entry.index, entry.term)]
         if self.is_static and len(holders) * 2 <= len(self.names):
             self.checker.fail("P12", f"entry {entry.index} applied, durable on {len(holders)}")
 
     def stopped(self, host: Host, stop: FatalStop) -> None:
-        """A process ended itself: right only where a test made it so."""
+        """Record that a process stopped itself, which is a violation unless the test expects it."""
         self.world.note(f"{host.name} stops: {stop}")
         self.stops.append(str(stop))
         cause = stop.__cause__
         if cause is not None and str(cause).startswith("P22"):
             self.checker.fail("P22", f"{host.name}: {cause}")
         elif self.may_stop is None or not self.may_stop(host, stop):
-            # The node itself found another entry where it has a committed one.
+            # The node found a conflict with one of its committed entries.
             promise = "P10" if "would replace committed entry" in str(stop) else "stop"
             self.checker.fail(promise, f"{host.name}: {stop} {cause!r}")
 
     def checker_term(self, host: Host) -> int:
-        """The highest term that ``host`` led."""
+        """Return the highest term in which ``host`` was the leader."""
         return max(term for term, name in self.checker.leaders.items() if name == host.name)
 
     def next_incarnation(self, name: str) -> str:
-        """The node id under which a wiped node comes back."""
+        """Return the new node id of a wiped node."""
         plain, _, incarnation = name.partition("@")
         return f"{plain}@{int(incarnation, 16) + 16:016x}"
 
     def wipe(self, host: Host) -> Host:
-        """The disks of ``host`` are lost; a new process starts on empty ones."""
+        """Replace the disks of ``host`` with empty ones and start a new process."""
         host.kill(power=True)
         name = self.next_incarnation(host.name)
         self.network.replace(host.name, name)
@@ -591,21 +594,21 @@ class Bed:
         return new
 
     def check(self) -> None:
-        """Raises: the first violation so far."""
+        """Raise the first violation, if any."""
         if self.checker.violations:
             raise self.checker.violations[0]
 
     # --- phases -----------------------------------------------------------------------------------
     def heal(self) -> None:
-        """All faults end: links, processes, clocks, disks."""
+        """End all network, process, clock and disk faults."""
         self.network.heal()
         for host in self.hosts.values():
             host.heal()
 
     def settle(self, seconds: float = 30.0, hosts: Collection[Host] | None = None) -> None:
-        """After a heal, every node of ``hosts`` (default: all) comes to the same place; then compare.
+        """Wait until ``hosts`` (by default all) converge after ``heal``, and compare their states.
 
-        Raises: the first violation.
+        Raises the first violation.
         """
         among = list(self.hosts.values()) if hosts is None else list(hosts)
         ok = self.world.wait_for(lambda: self._is_settled(among), seconds)
@@ -628,11 +631,11 @@ class Bed:
         journals = [host.journal for host in among]
         ends = {(raft.applied_index, raft.commit_index) for raft in rafts if raft is not None}
         ends |= {(journal.last_index,) * 2 for journal in journals if journal is not None}
-        # committed in the leader's own term: before that, what is missing may still come
+        # Until the leader commits in its own term, missing entries may still be committed.
         return len(ends) == 1 and leader.raft.term == leader.machine.term
 
     def remove(self) -> None:
-        """Leave nothing behind."""
+        """Delete the state machines' files."""
         for host in self.hosts.values():
             host.machine.remove()
 

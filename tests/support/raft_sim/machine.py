@@ -1,6 +1,6 @@
-"""State machines under the engine: what the bed needs of one, and a small map with a digest chain.
+"""The simulator's state machine interface, and a small implementation with a digest chain.
 
-The real catalog has the same interface in ``catalog_machine.py``.
+``catalog_machine`` implements the same interface with the real catalog.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ from sos.raft.messages import decode_members
 from sos.raft.snapshot import SnapshotPoint
 
 KEYS = 8
-# An entry was applied, and the digest after it, if known.
+# Called with each applied entry and the digest after it, if that is known.
 Observe = Callable[[LogEntry, object], None]
 
 
 class Machine(Protocol):
-    """A state machine with its disk: it outlives the processes that open it."""
+    """A state machine with its disk, which survives process restarts."""
 
-    remembers: bool  # whether a request that comes twice takes effect once
+    remembers: bool  # Whether duplicate requests take effect only once.
 
     def open(self, observe: Observe) -> None:
-        """A process starts."""
+        """Open the state for a starting process."""
         ...
 
     def died(self, *, power: bool) -> None:
-        """The process is gone; with ``power`` also what was committed and not synced."""
+        """Handle the death of the process. With ``power``, unsynced commits are lost."""
         ...
 
     def trouble(self) -> str | None:
-        """What a full scan of the state finds, with a process on it; None: all is well."""
+        """Scan the open state and return the first problem, or None."""
         ...
 
     def remove(self) -> None:
-        """Leave no files behind."""
+        """Delete the state's files."""
         ...
 
     def applied(self) -> tuple[int, int]: ...
@@ -62,29 +62,31 @@ class Machine(Protocol):
     def sync(self) -> None: ...
 
     def copy_at(self, point: SnapshotPoint) -> Any:
-        """What travels as a snapshot."""
+        """Return a snapshot."""
         ...
 
     def swap(self, copy: Any) -> None:
-        """Make a fetched copy current, durably."""
+        """Durably replace the state with a snapshot."""
         ...
 
     def written_at(self, key: int) -> int | None:
-        """The index of the last write of ``key``; None if this machine cannot tell."""
+        """Return the index of the last write of ``key``, or None if this machine does not track
+        it.
+        """
         ...
 
     def encode(self, number: int, padding: int) -> bytes:
-        """The payload of operation ``number``."""
+        """Return the payload of operation ``number``."""
         ...
 
     def number_of(self, payload: bytes) -> int:
-        """Which operation ``payload`` carries."""
+        """Return the number of the operation in ``payload``."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """What one committed transaction holds."""
+    """The state after one committed transaction."""
 
     index: int
     term: int
@@ -98,7 +100,7 @@ _ENTRY_BYTES: Final = 60
 
 
 class MapMachine:
-    """A few keys and a digest; every apply is one transaction."""
+    """A map of a few keys with a digest. Each apply is one transaction."""
 
     remembers = False
 
@@ -122,7 +124,7 @@ class MapMachine:
         return None
 
     def remove(self) -> None:
-        """It has no files."""
+        """Do nothing, because there are no files."""
 
     def applied(self) -> tuple[int, int]:
         return self.committed.index, self.committed.term

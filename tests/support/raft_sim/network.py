@@ -1,8 +1,8 @@
-"""Links between nodes: connections that carry bytes in order, and what may befall them.
+"""A simulated network of ordered connections, with faults.
 
-Inside a living connection nothing is lost or reordered (that is TCP): a cut or a stall holds bytes back until
-it heals, or until the connection dies for silence. What was on its way then is lost, or comes late, after the
-first bytes of the next connection.
+As in TCP, an open connection neither loses nor reorders data. A partition or stall holds data back
+until it heals or the connection times out. Data in flight is then lost, or arrives after the first
+bytes of the next connection.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from typing import Protocol
 
 from tests.support.raft_sim.world import World
 
-DEAD_S = 2.0  # silence after which a side closes
+DEAD_S = 2.0  # Each side closes a connection after this much silence.
 PING_S = 0.5
 REDIAL_S = 0.2
 
 
 class Endpoint(Protocol):
-    """What the network needs of a node."""
+    """The interface that the network needs from a node."""
 
     name: str
 
@@ -34,7 +34,7 @@ class Endpoint(Protocol):
 
 
 class Connection:
-    """One connection; each side closes, and learns of it, in its own time."""
+    """One connection. Each side notices its end separately."""
 
     def __init__(self, one: str, two: str, now: float) -> None:
         self.open = {one: True, two: True}
@@ -47,7 +47,7 @@ class Connection:
 
 
 class Network:
-    """All links of a cluster."""
+    """All connections of a cluster."""
 
     def __init__(self, world: World, names: list[str]) -> None:
         self.world = world
@@ -55,15 +55,17 @@ class Network:
         self.nodes: dict[str, Endpoint] = {}
         self.cut: set[tuple[str, str]] = set()  # directed: (from, to)
         self.delay_s = (0.0002, 0.003)
-        self.late_share = 0.0  # of lost connections, whose last bytes arrive after all
-        self.drop: Callable[[str, str, bytes], bool] | None = None  # a directed test's own rule
-        self.received: dict[tuple[str, str], float] = {}  # (receiver, sender) -> when last
+        self.late_share = 0.0  # The share of lost connections whose last bytes still arrive.
+        # A test's own rule for dropping frames.
+        self.drop: Callable[[str, str, bytes], bool] | None = None
+        # (receiver, sender) -> time of the last frame
+        self.received: dict[tuple[str, str], float] = {}
         self.frames = 0
         self._connections: dict[tuple[str, str], Connection] = {}
         for one, two in combinations(names, 2):
             world.at(0.0, lambda one=one, two=two: self._watch(one, two))  # type: ignore[misc]
 
-    # --- what nodes do ----------------------------------------------------------------------------
+    # --- calls from nodes -------------------------------------------------------------------------
     def send(self, source: str, target: str, data: bytes, spent_s: float) -> bool:
         connection = self._connections.get(_pair(source, target))
         if connection is None or not connection.open[source]:
@@ -78,7 +80,9 @@ class Network:
         return True
 
     def died(self, name: str, *, silently: bool) -> None:
-        """The process of ``name`` is gone: its kernel says so to the peers, or with its machine nobody does."""
+        """Close the connections of a dead process. After a power loss, the peers are not
+        notified.
+        """
         for pair, connection in self._connections.items():
             if name in pair and connection.open[name]:
                 connection.open[name] = False
@@ -87,7 +91,7 @@ class Network:
                     self._close_later(connection, peer)
 
     def replace(self, old: str, new: str) -> None:
-        """A node comes back under another node id, at the same place."""
+        """Replace a node with a new incarnation at the same address."""
         if old == new:
             return
         self.names[self.names.index(old)] = new
@@ -96,30 +100,30 @@ class Network:
             if peer != new:
                 self._watch(*_pair(peer, new))
 
-    # --- what befalls them ------------------------------------------------------------------------
+    # --- faults -----------------------------------------------------------------------------------
     def cut_off(self, source: str, target: str) -> None:
         self.cut.add((source, target))
 
     def isolate(self, name: str) -> None:
-        """No bytes to or from ``name``; everybody finds out by the silence."""
+        """Block all traffic to and from ``name``. Peers notice only by timeout."""
         for peer in self.names:
             if peer != name:
                 self.cut |= {(name, peer), (peer, name)}
 
     def heal(self) -> None:
-        """Everything that was held back goes on."""
+        """End all partitions and deliver the data that was held back."""
         self.cut.clear()
         for connection in self._connections.values():
             self._go_on(connection)
 
     def heal_between(self, names: list[str]) -> None:
-        """Cuts between ``names`` end."""
+        """End the partitions between ``names``."""
         self.cut = {pair for pair in self.cut if not (pair[0] in names and pair[1] in names)}
         for connection in self._connections.values():
             self._go_on(connection)
 
     def reset(self, one: str, two: str) -> None:
-        """The connection breaks; both sides notice soon."""
+        """Reset the connection. Both sides notice soon."""
         connection = self._connections.get(_pair(one, two))
         if connection is None:
             return
@@ -130,9 +134,9 @@ class Network:
             connection.queues[side].clear()
             self._close_later(connection, side)
 
-    # --- inner life -------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
     def _watch(self, one: str, two: str) -> None:
-        """Dial, and close what is silent; for ever."""
+        """Periodically redial the pair and close its connection if it is silent."""
         self.world.at(
             REDIAL_S * self.world.network.uniform(0.8, 1.2), lambda: self._watch(one, two)
         )
@@ -205,7 +209,7 @@ class Network:
                 self._deliver(connection, connection.peer(side), side)
 
     def _come_late(self, connection: Connection, side: str) -> None:
-        """The old connection's last bytes arrive after the new one's first."""
+        """Deliver the old connection's last bytes after the new connection's first."""
         source = connection.peer(side)
         for _, data in connection.queues[side]:
             delay_s = self.world.network.uniform(0.0, 3.0)

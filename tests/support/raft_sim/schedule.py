@@ -1,4 +1,4 @@
-"""One seed, one run: a drawn mix of faults under load, then liveness with a majority, then heal and compare."""
+"""Runs one seed: random faults under load, a liveness check, and a final comparison of states."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.cluster import SYNC_S, Bed, BedSettings, Host
 from tests.support.raft_sim.world import START_S
 
-LIVENESS_S: Final = 12.0  # dead connections (2 s), an election or two, back-off
+LIVENESS_S: Final = 12.0  # Allows for dead connections (2 s), one or two elections, and back-off.
 SLOW_SYNC_S: Final = (0.05, 0.9)
-_FILLING_EACH: Final = 4  # of so many seeds one has full disks: little else happens on those
+# Only one in this many seeds fills disks, because little else happens in such a run.
+_FILLING_EACH: Final = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """What became of a seed."""
+    """The result of one seed."""
 
     seed: int
     nodes: int
@@ -45,7 +46,7 @@ class Report:
 
 
 class Chaos:
-    """Load and faults on a bed. Each kind of fault has a rate of its own, drawn; some are zero."""
+    """Generates load and faults. Each kind of fault has a random rate, which may be zero."""
 
     def __init__(self, bed: Bed, *, members: bool) -> None:
         self.bed = bed
@@ -74,7 +75,7 @@ class Chaos:
         self.weights = [draw.choice([0.0, 0.3, 1.0]) for _ in self.kinds]
         for at, (name, _) in enumerate(self.kinds):
             if name == "blackout":
-                self.weights[at] *= 0.2  # the whole cluster loses power
+                self.weights[at] *= 0.2  # The whole cluster loses power.
             if name == "heal":
                 self.weights[at] = 2.0
         if members:
@@ -82,7 +83,8 @@ class Chaos:
             self.weights.append(3.0)
         if bed.world.seed % _FILLING_EACH == _FILLING_EACH - 1:
             self.kinds += [("disks_fill", self._disks_fill), ("transfer", self._transfer)]
-            self.weights += [2.0, 1.0]  # a full member takes entries only as a term begins
+            # A member with a full disk accepts entries only at the start of a term.
+            self.weights += [2.0, 1.0]
         self.mean_s = draw.choice([0.2, 0.6, 1.5])
         self.write_s = draw.choice([0.02, 0.05, 0.2])
         self.padding = draw.choice([0, 40, 300])
@@ -125,7 +127,7 @@ class Chaos:
         act()
 
     def _host(self) -> Host:
-        """Often the leader: that is where it hurts."""
+        """Pick a host, favouring the leader because faults there matter most."""
         leader = self.bed.leader()
         if leader is not None and self.world.schedule.random() < 0.4:
             return leader
@@ -153,12 +155,14 @@ class Chaos:
         self._sees_only(host, one)
 
     def _sees_only(self, host: str, one: str) -> None:
-        """What happens elsewhere ``host`` learns from ``one`` or not at all."""
+        """Partition ``host`` from every node except ``one``."""
         self.bed.network.isolate(host)
         self.bed.network.heal_between([host, one])
 
     def _copy_starts_in_s(self, host: Host, source: Host) -> float:
-        """At times so late that the copy's source may follow a leader that its receiver never heard."""
+        """Return a snapshot's delay, sometimes so long that its source enters a term unknown to the
+        receiver.
+        """
         draw = self.world.process
         if not self.is_on or draw.random() >= self.slow_copies:
             return draw.uniform(0.0, 0.05)
@@ -169,7 +173,7 @@ class Chaos:
         return draw.uniform(0.3, 2.0)
 
     def _stall(self) -> None:
-        """A link holds everything back for less than makes it dead."""
+        """Stall one connection for less than the dead-peer timeout."""
         source, target = self.world.schedule.sample(self.bed.names, 2)
         self.bed.network.cut_off(source, target)
         self.world.at(self.world.schedule.uniform(0.1, 1.5), self.bed.network.heal)
@@ -211,7 +215,7 @@ class Chaos:
     def _restart_later(self, host: Host) -> None:
         def restart() -> None:
             if self.bed.hosts.get(host.name) is not host:
-                return  # its disk was lost meanwhile
+                return  # The host was wiped in the meantime.
             if not host.is_up:
                 host.start()
             elif self.is_on and (host.crash_in is not None or host.power_fails_at_write):
@@ -229,7 +233,7 @@ class Chaos:
         self.world.at(self.world.disk.uniform(0.5, 4.0), fast)
 
     def _disks_fill(self) -> None:
-        """Most of them at once, for they hold the same; each gets room again in its own time."""
+        """Fill most disks at once, as identical data would. Each disk is freed at its own time."""
         draw = self.world.disk
         for host in self.bed.hosts.values():
             if not host.is_full and draw.random() < 0.75:
@@ -245,7 +249,7 @@ class Chaos:
             leader.run(lambda raft: self._count_transfer(raft.transfer_leadership()))
 
     def _change_members(self) -> None:
-        """Remove somebody, or take somebody back."""
+        """Remove a member or add one back."""
         leader = self.bed.leader()
         if leader is not None and leader.raft is not None:
             current = leader.raft.members
@@ -270,7 +274,7 @@ def run_seed(
     members: bool = False,
     prepare: Callable[[Bed], None] | None = None,
 ) -> Report:
-    """Run ``seed``; violations are in the report, not raised. ``prepare``: break the bed on purpose."""
+    """Run ``seed`` and report its violations without raising. ``prepare`` can inject a defect."""
     count = nodes or random.Random(f"{seed}/nodes").choice([3, 3, 5])
     bed = Bed(seed, _settings(count, catalog=catalog))
     if prepare is not None:
@@ -278,7 +282,7 @@ def run_seed(
     try:
         _phases(bed, seconds, members=members)
     except Violation:
-        assert bed.checker.violations  # that one, and perhaps more
+        assert bed.checker.violations  # The raised violation is recorded, possibly with others.
     finally:
         bed.remove()
     return Report(
@@ -321,13 +325,13 @@ def _phases(bed: Bed, seconds: float, *, members: bool) -> None:
     bed.power_cut_everywhere()
     bed.heal()
     bed.settle()
-    # a proposal that was never answered when its process died is unknown; a live one must be answered
+    # Every proposal to a live process must be answered. The proposals of a dead one are unknown.
     bed.world.run_for(bed.settings.raft.commit_s_max + 1.0)
     bed.check()
 
 
 def take_all_back(bed: Bed) -> None:
-    """With all faults over, everybody becomes a member again, one after the other."""
+    """After the faults end, add the removed nodes back one at a time."""
     outcomes: list[ProposeOutcome] = []
 
     def is_written() -> bool:
@@ -343,11 +347,11 @@ def take_all_back(bed: Bed) -> None:
         away = [name for name in bed.names if name not in leader.raft.members.nodes]
         if away:
             bed.change_members(leader, away[0], add=True)
-        # in force is not enough: what is not committed may be cut away
+        # The list must be applied, because an uncommitted list can still be truncated.
         return not away and leader.machine.members.nodes == set(bed.names)
 
-    # a removal from before may still wait in the leader's queue, or in a log that a new leader commits:
-    # it comes before this write, or never
+    # An earlier removal may still be in the leader's queue, or in a log that a new leader commits.
+    # It takes effect before this write or never.
     if not bed.world.wait_for(is_written, 60.0, step_s=0.3):
         bed.checker.fail("P17", "no write after all faults were over")
     elif not bed.world.wait_for(is_complete, 60.0, step_s=0.3):
@@ -355,7 +359,7 @@ def take_all_back(bed: Bed) -> None:
 
 
 def _liveness(bed: Bed) -> None:
-    """A healthy connected majority serves writes, whatever the rest does."""
+    """Check that a healthy, connected quorum serves writes whatever the other nodes do."""
     majority = bed.world.schedule.sample(bed.names, len(bed.names) // 2 + 1)
     bed.network.heal_between(majority)
     for name in majority:

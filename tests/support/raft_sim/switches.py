@@ -1,7 +1,8 @@
-"""Switches: each turns off one hook of the list in decision record 1, in tests alone.
+"""Switches that each disable one hook from the table in docs/internals/raft.md.
 
-A switch exists to show that its hook is needed and that the checks would notice: ``test_switches.py`` runs the
-same schedule with it and without it. Nothing in ``sos/`` knows of switches.
+A switch shows that its hook is needed and that the checks detect its absence: ``test_switches.py``
+runs the same schedule with and without it. The switches patch the code from outside, so ``sos/``
+has no test flags.
 """
 
 from __future__ import annotations
@@ -14,11 +15,10 @@ import pytest
 
 from sos.raft import follower, membership, snapshot
 from sos.raft import node as node_module
-from sos.raft.api import Refused, RefusedReason
-from sos.raft.append_check import Fresh, LogView, Rejected, Verdict, judge_append
-from sos.raft.election import Candidacy
+from sos.raft.api import LogView, Refused, RefusedReason
+from sos.raft.election import Election
 from sos.raft.engine import SosRaft
-from sos.raft.follower import Following
+from sos.raft.follower import Follower, Fresh, Rejected, Verdict, judge_append
 from sos.raft.log.format import Vote
 from sos.raft.log.journal import FileJournal
 from sos.raft.log.vote import VoteFile
@@ -26,14 +26,14 @@ from sos.raft.messages import Append, AppendReply
 from sos.raft.node import RaftNode
 from sos.raft.proposals import Proposals
 from sos.raft.read_index import ReadRounds
-from sos.raft.replication import Feed
+from sos.raft.replication import Replicator
 from tests.support.faults.simdisk import SimDisk
 from tests.support.raft_sim.cluster import Bed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Switch:
-    """``point``: of the hook list; ``promise``: what is broken without the hook (faults.md 1)."""
+    """``point`` groups related hooks, and ``promise`` is what breaks without this one."""
 
     point: int
     promise: str
@@ -41,7 +41,7 @@ class Switch:
 
 
 def _vote_in_memory(patch: pytest.MonkeyPatch) -> None:
-    """The term is durable, whom the vote went to is only remembered."""
+    """Save the term durably but keep the vote only in memory."""
     plain = VoteFile.save
 
     def save(self: Any, vote: Vote) -> None:
@@ -52,7 +52,7 @@ def _vote_in_memory(patch: pytest.MonkeyPatch) -> None:
 
 
 def _no_fsync(patch: pytest.MonkeyPatch) -> None:
-    """Every sync of every disk is a lie, from its first file on."""
+    """Make every disk ignore all syncs."""
     plain = SimDisk.mkdir
 
     def mkdir(self: SimDisk, path: str) -> None:
@@ -66,13 +66,13 @@ def _no_fsync(patch: pytest.MonkeyPatch) -> None:
 
 def _ack_before_sync(patch: pytest.MonkeyPatch) -> None:
     def reply(self: Any, peer: str, next_index: int, *, reset: bool, success: bool) -> None:
-        self._send(peer, AppendReply(self._core.term(), next_index, reset, success))
+        self._send(peer, AppendReply(self._engine.term(), next_index, reset, success))
 
-    patch.setattr(Following, "reply", reply)
+    patch.setattr(Follower, "reply", reply)
 
 
 def _leader_never_syncs(patch: pytest.MonkeyPatch) -> None:
-    """The leader counts itself although its own copy is not durable."""
+    """Let the leader count itself although its log is not durable."""
     plain_tick, plain_sync = RaftNode.tick, FileJournal.sync
 
     def tick(self: Any) -> None:
@@ -92,7 +92,7 @@ def _leader_never_syncs(patch: pytest.MonkeyPatch) -> None:
 
 
 def _cut_always(patch: pytest.MonkeyPatch) -> None:
-    """As the library does: whatever comes replaces everything after the entry before (D4)."""
+    """Truncate everything after the preceding entry on every append, as PySyncObj does."""
 
     def judge(log: LogView, commit_index: int, message: Append) -> Verdict:
         verdict = judge_append(log, commit_index, message)
@@ -105,14 +105,14 @@ def _cut_always(patch: pytest.MonkeyPatch) -> None:
 
 
 def _commit_unmatched(patch: pytest.MonkeyPatch) -> None:
-    """A heartbeat commits whatever is in the receiver's own log (D3)."""
-    plain = Following.on_append
+    """Let a heartbeat commit entries that are not known to match the leader's log."""
+    plain = Follower.on_append
 
     def on_append(self: Any, peer: str, message: Append) -> None:
         plain(self, peer, message)
-        self.told_commit(min(message.commit_index, self._log.last_index))
+        self.note_leader_commit(min(message.commit_index, self._log.last_index))
 
-    patch.setattr(Following, "on_append", on_append)
+    patch.setattr(Follower, "on_append", on_append)
 
 
 def _replies_of_any_term(patch: pytest.MonkeyPatch) -> None:
@@ -125,33 +125,33 @@ def _replies_of_any_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def _votes_counted_twice(patch: pytest.MonkeyPatch) -> None:
-    plain = Candidacy.on_vote
+    plain = Election.on_vote
 
     def on_vote(self: Any, peer: str, message: Any) -> None:
         plain(self, peer, message)
         self._votes.clear()
 
-    patch.setattr(Candidacy, "on_vote", on_vote)
+    patch.setattr(Election, "on_vote", on_vote)
 
 
 def _newer_term_unheard(patch: pytest.MonkeyPatch) -> None:
     def adopt(self: SosRaft, node: str, term: int) -> None:
-        """As the library: nobody tells a leader that it is old."""
+        """Ignore the higher term. PySyncObj never reports one to a stale leader."""
 
     patch.setattr(SosRaft, "adopt_term", adopt)
 
 
 def _no_pre_vote(patch: pytest.MonkeyPatch) -> None:
-    """Whoever is connected to anybody campaigns, as in the library."""
+    """Campaign whenever any peer is connected, as PySyncObj does."""
 
     def may_campaign(self: Any) -> bool:
         return bool(self._membership.connected_voters())
 
-    patch.setattr(Candidacy, "may_campaign", may_campaign)
+    patch.setattr(Election, "may_campaign", may_campaign)
 
 
 def _apply_again(patch: pytest.MonkeyPatch) -> None:
-    """A restart replays the log from its beginning, as the library does (1.8)."""
+    """Replay the whole log after a restart, as PySyncObj does."""
     plain = SosRaft.start_at
 
     def start_at(self: SosRaft, applied_index: int, commit_index: int) -> None:
@@ -170,7 +170,7 @@ def _install_over_log(patch: pytest.MonkeyPatch) -> None:
 
 
 def _install_before_term(patch: pytest.MonkeyPatch) -> None:
-    """A copy of a newer term replaces the log, and the vote file stays as it is."""
+    """Install a snapshot from a newer term without updating the vote file."""
     plain = RaftNode._adopt
 
     def adopt(self: Any, peer: str, term: int) -> None:
@@ -181,7 +181,7 @@ def _install_before_term(patch: pytest.MonkeyPatch) -> None:
 
 
 def _lost_leadership_is_definite(patch: pytest.MonkeyPatch) -> None:
-    """LEADER_CHANGED taken for a failure: 6.7 % of those had been applied (D9)."""
+    """Refuse pending proposals when leadership is lost, although they may still be applied."""
     plain = Proposals.refuse_queued
 
     def refuse(self: Any) -> None:
@@ -193,7 +193,7 @@ def _lost_leadership_is_definite(patch: pytest.MonkeyPatch) -> None:
 
 
 def _no_prompt_send(patch: pytest.MonkeyPatch) -> None:
-    """New entries wait for the next heartbeat."""
+    """Hold new entries until the next heartbeat."""
     plain = Proposals.take
 
     def take(self: Any) -> bool:
@@ -216,17 +216,17 @@ def _lists_unguarded(patch: pytest.MonkeyPatch) -> None:
 
 
 def _no_window(patch: pytest.MonkeyPatch) -> None:
-    """Everything that is in the log is sent, whatever the peer has acknowledged."""
-    plain = Feed.__init__
+    """Send the whole log regardless of what the peer has acknowledged."""
+    plain = Replicator.__init__
 
     def init(self: Any, **parts: Any) -> None:
         plain(self, **{**parts, "settings": replace(parts["settings"], unacked_bytes_max=2**40)})
 
-    patch.setattr(Feed, "__init__", init)
+    patch.setattr(Replicator, "__init__", init)
 
 
 def _counted_by_name(patch: pytest.MonkeyPatch) -> None:
-    """A wiped node comes back under its old node id."""
+    """Let a wiped node restart under its old node id."""
     patch.setattr(Bed, "next_incarnation", lambda self, name: name)
 
 

@@ -1,4 +1,4 @@
-"""A seed is a run: the same trace every time, in whatever process (faults.md 3.3)."""
+"""Checks that a seed produces the same trace in every process."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _ROOT: Final = Path(__file__).parents[3]
 
 
 def assert_one_trace(program: str) -> None:
-    """``program`` prints a list of digests; processes of different hash seeds must print the same."""
+    """Check that ``program`` prints the same digests under different hash seeds."""
     traces = {
         subprocess.run(
             [sys.executable, "-c", program],

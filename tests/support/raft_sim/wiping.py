@@ -1,8 +1,8 @@
-"""Disks that are lost under faults: each comes back empty and is admitted by the core's own rules.
+"""Wipes disks during faults and adds the nodes back with the production promotion rules.
 
-The bed has engines only; this is what a core does beside them for the member list: every leader looks twice a
-second and asks ``sos.cluster.membership.promotion``. One disk at a time, as is promised (protocols.md 3.7): the next one is lost
-when the last has been admitted again.
+The simulator runs only Raft, so this module does the core's membership work: twice a second, each
+leader consults ``sos.cluster.membership.promotion``. SOS tolerates one lost disk at a time, so the
+next disk is wiped only after the previous node is a member again.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from tests.support.raft_sim.cluster import Bed, BedSettings, Host
 from tests.support.raft_sim.schedule import Chaos
 
 _LOOK_S = 0.5
-_AWAY_S_MIN = 2.0  # 10 s in a core: here all times are short
+_AWAY_S_MIN = 2.0  # This is 10 s in production. All simulated timeouts are shorter.
 _HEALED_S = 90.0
 
 
 class Healing:
-    """The cores of a bed, as far as the member list goes."""
+    """The membership logic of the cores in a simulated cluster."""
 
     def __init__(self, bed: Bed) -> None:
         self.bed = bed
         self._addresses = {member.name: member.address for member in bed.members.members}
-        self._lost: list[str] = []  # incarnations
-        self._away: dict[tuple[str, int], dict[NodeId, float]] = {}  # per process
+        self._lost: list[str] = []  # The wiped incarnations.
+        self._away: dict[tuple[str, int], dict[NodeId, float]] = {}  # Keyed by process.
         self._look()
 
     def _look(self) -> None:
@@ -56,9 +56,11 @@ class Healing:
             raft.propose(encode_members(step.members), lambda _: None)
 
     def _connected(self, host: Host, raft: RaftNode) -> frozenset[NodeId]:
-        core = raft._core
+        engine = raft._engine
         return frozenset(
-            NodeId(name) for name in self.bed.names if name == host.name or core.is_connected(name)
+            NodeId(name)
+            for name in self.bed.names
+            if name == host.name or engine.is_connected(name)
         )
 
     def _situation(
@@ -101,12 +103,12 @@ class Healing:
 
     # --- disks ------------------------------------------------------------------------------------
     def is_whole(self) -> bool:
-        """Whether a leader's committed list names every incarnation that is there."""
+        """Whether a leader's committed member list names every current incarnation."""
         leader = self.bed.leader()
         return leader is not None and leader.machine.members.nodes == set(self.bed.names)
 
     def lose_disk(self) -> None:
-        """Somebody's, often the leader's."""
+        """Wipe one host, often the leader."""
         bed = self.bed
         if not self.is_whole():
             return
@@ -121,7 +123,10 @@ class Healing:
 
 
 def run_wiping_seed(seed: int, *, nodes: int = 3, seconds: float = 30.0) -> Bed:
-    """Run ``seed``: faults and lost disks, then peace until all are members again. Violations are in the checker."""
+    """Run ``seed`` with faults and wipes, and then wait until all nodes are members again.
+
+    Violations are recorded in the checker.
+    """
     bed = Bed(seed, BedSettings(nodes=nodes))
     bed.is_static = False
     bed.checker.remembers = False

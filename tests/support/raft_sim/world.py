@@ -1,4 +1,4 @@
-"""Virtual time, seeded streams, and the trace of a run."""
+"""Virtual time, seeded random streams, and the trace of a run."""
 
 from __future__ import annotations
 
@@ -9,11 +9,15 @@ from collections.abc import Callable
 from random import Random
 
 START_S = 1000.0
-READING_S = 1e-6  # each reading of a clock takes this long: two loops of the library end only when time passes
+# Each clock reading advances time by this much, because two of PySyncObj's loops end only when time
+# passes.
+READING_S = 1e-6
 
 
 class World:
-    """An event queue. Every fault stream is its own, so a new draw in one does not shift the others."""
+    """An event queue. Each fault has its own random stream, so a new draw does not shift the
+    others.
+    """
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -30,7 +34,9 @@ class World:
         self._digest = hashlib.blake2b(digest_size=16)
 
     def at(self, delay_s: float, action: Callable[[], None]) -> None:
-        """Call ``action`` after ``delay_s``; at equal times in the order of these calls."""
+        """Call ``action`` after ``delay_s``. Events at the same time run in the order of these
+        calls.
+        """
         self._order += 1
         heapq.heappush(self._queue, (self.now + delay_s, self._order, action))
 
@@ -46,7 +52,7 @@ class World:
         self.run_until(self.now + seconds)
 
     def wait_for(self, condition: Callable[[], bool], seconds: float, step_s: float = 0.02) -> bool:
-        """Run until ``condition`` holds; False if it does not within ``seconds``."""
+        """Run until ``condition`` holds. Returns False if that takes longer than ``seconds``."""
         stop = self.now + seconds
         while not condition():
             if self.now >= stop:
@@ -55,11 +61,11 @@ class World:
         return True
 
     def note(self, text: str) -> None:
-        """One line of the trace."""
+        """Add a line to the trace."""
         self._digest.update(f"{self.now:.6f} {text}\n".encode())
 
     def count(self, name: str, more: int = 1) -> None:
-        """A sometimes-counter: what must happen now and then for a run to mean anything."""
+        """Count an event that must occur in some runs for the tests to be meaningful."""
         self.counts[name] += more
 
     @property
@@ -68,7 +74,7 @@ class World:
 
 
 class SimClock:
-    """One node's clock: an offset and a rate of its own, never back, a microsecond per reading."""
+    """One node's monotonic clock, with its own offset and rate."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -77,7 +83,7 @@ class SimClock:
         self.rate = 1.0
         self.wall_offset_ms = 0
         self._last = self._offset
-        self.spent_s = 0.0  # within the present event: a slow sync
+        self.spent_s = 0.0  # The time spent within the current event, for example in a slow sync.
 
     def monotonic(self) -> float:
         value = self._offset + (self._world.now + self.spent_s - self._origin) * self.rate

@@ -1,4 +1,4 @@
-"""Frames of the link: any cut of the stream, and hostile bytes."""
+"""The link's frames, with arbitrary splits of the stream and with malformed input."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from sos.link.protocol import (
 
 @given(st.lists(st.binary(max_size=300), max_size=8), st.lists(st.integers(1, 200), min_size=1))
 def test_frames_survive_any_cut_of_the_stream(bodies: list[bytes], cuts: list[int]) -> None:
-    """A stream socket cuts anywhere: the frames come out whole, once, in order."""
+    """A stream socket can split anywhere, and the frames still arrive whole, once and in order."""
     stream = b"".join(encode_frame(Kind.RESULTS, body) for body in bodies)
     buffer = FrameBuffer()
     frames: list[list[object]] = []
@@ -39,7 +39,7 @@ def test_frames_survive_any_cut_of_the_stream(bodies: list[bytes], cuts: list[in
 
 
 def test_a_length_over_the_cap_is_refused_before_its_body() -> None:
-    """Faults 3.6: no allocation for an announced length."""
+    """An announced length causes no allocation."""
     with pytest.raises(ProtocolError):
         FrameBuffer().feed((LINK_FRAME_BYTES_MAX + 1).to_bytes(4, "big"))
 
@@ -48,7 +48,7 @@ def test_a_length_over_the_cap_is_refused_before_its_body() -> None:
     "body", [b"", b"\xc1", b"\x01", b"\x90", b"\x91\xa1x", b"\xdd\xff\xff\xff\xff"]
 )
 def test_bytes_that_are_no_frame_are_refused(body: bytes) -> None:
-    """One declared error, whatever the bytes."""
+    """The parser raises only its declared error, whatever the input."""
     with pytest.raises(ProtocolError):
         FrameBuffer().feed(len(body).to_bytes(4, "big") + body)
 
@@ -64,13 +64,13 @@ def test_bytes_that_are_no_frame_are_refused(body: bytes) -> None:
     ],
 )
 def test_operations_are_checked(rows: object) -> None:
-    """A core takes only well-formed operations."""
+    """The core accepts only well-formed operations."""
     with pytest.raises(ProtocolError):
         check_operations(rows)
 
 
 def test_state_round_trip() -> None:
-    """What the core pushes is what a gateway sees."""
+    """A gateway decodes exactly the state that the core sent."""
     member = MemberState(
         node=NodeId("n1@0123456789abcdef"),
         name="n1",

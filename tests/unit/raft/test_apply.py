@@ -1,4 +1,4 @@
-"""When a node that is behind shows what it applied."""
+"""When a lagging node commits the entries that it has applied."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.clock import Clock, ManualClock
 from sos.raft.api import Entry, LogEntry, RaftSettings
-from sos.raft.apply import Applying
+from sos.raft.apply import Applier
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.members import MemberList
 from tests.support.raft_sim.machine import MapMachine
@@ -17,11 +17,11 @@ from tests.support.raft_sim.world import SimClock, World
 
 
 class _Behind:
-    """What applying sees of the engine and its log: ``last`` entries, all of them committed."""
+    """A fake engine and log with ``last`` entries, all of them committed."""
 
     def __init__(self, last: int) -> None:
         self.last, self.applied = last, 1
-        self.commands: dict[int, bytes] = {}  # all others are NO_OPs
+        self.commands: dict[int, bytes] = {}  # All other entries are no-ops.
         self.entries_read = 0
 
     def commit_index(self) -> int:
@@ -37,10 +37,10 @@ class _Behind:
         self.applied = index
 
     def sync(self) -> None:
-        """They are durable."""
+        """Do nothing, because the entries count as durable."""
 
     def forget_cached(self, index: int) -> None:
-        """Their pages are free."""
+        """Do nothing, because there is no page cache."""
 
     def read_entries(self, first: int, count: int, bytes_max: int) -> list[Entry]:
         entries: list[Entry] = []
@@ -55,7 +55,7 @@ class _Behind:
 
 
 class _Slow(MapMachine):
-    """Takes its time. ``commits``: how many entries each had."""
+    """A slow state machine. ``commits`` records the number of entries in each commit."""
 
     def __init__(self, *, entry_s: float, commit_s: float = 0.0) -> None:
         super().__init__(MemberList(members=()))
@@ -79,51 +79,51 @@ class _Slow(MapMachine):
 
 
 class _Nobody:
-    """Of a follower nobody waits for results, and lists are not followed here."""
+    """A stub for the proposals and membership of a follower."""
 
-    def __init__(self, *, is_newcomer: bool = False) -> None:
-        self.is_newcomer = is_newcomer
+    def __init__(self, *, is_joining: bool = False) -> None:
+        self.is_joining = is_joining
 
     def answer(self, *_: object) -> None: ...
     def applied(self, _: int) -> None: ...
 
 
-def _applying(
+def _applier(
     node: _Behind,
     machine: MapMachine,
     *,
     gather_s: float = 0.0,
     clock: Clock | None = None,
-    is_newcomer: bool = False,
+    is_joining: bool = False,
     entries_max: int = 10,
-) -> Applying:
-    return Applying(
-        core=cast(Any, node),
+) -> Applier:
+    return Applier(
+        engine=cast(Any, node),
         log=cast(Any, node),
         machine=machine,
-        membership=cast(Any, _Nobody(is_newcomer=is_newcomer)),
+        membership=cast(Any, _Nobody(is_joining=is_joining)),
         proposals=cast(Any, _Nobody()),
         clock=clock or SimClock(World(1)),
         settings=RaftSettings(apply_entries_max=entries_max, apply_gather_s=gather_s),
         wake=lambda: None,
         flush_results=lambda: None,
-        has_room=lambda: True,
-        is_laborious=lambda payload: len(payload) > 500,
+        has_space=lambda: True,
+        is_slow_to_apply=lambda payload: len(payload) > 500,
     )
 
 
 def test_who_asked_first_waits_for_no_later_reader() -> None:
-    """P8: under load somebody asks all the time, and a read has three seconds."""
+    """P8: under load, new readers arrive constantly, and each read has three seconds."""
     node = _Behind(last=1000)
     machine = MapMachine(MemberList(members=()))
-    applying = _applying(node, machine)
+    applier = _applier(node, machine)
     asked: list[int] = []
 
     for _ in range(300):
         asked.append(node.last)
-        applying.want(node.last)
+        applier.want(node.last)
         node.last += 5
-        applying.turn()
+        applier.tick()
         held = 1 + 10 * (len(asked))
         late = [index for index in asked if node.applied < index <= min(held, node.last)]
         assert not late
@@ -132,31 +132,31 @@ def test_who_asked_first_waits_for_no_later_reader() -> None:
 
 
 def test_no_reader_finds_a_laborious_entry_waiting() -> None:
-    """Decision 54: it shows at once, with what came before it; light ones gather again after it."""
+    """A slow entry is committed at once with its predecessors, and batching resumes after it."""
     node = _Behind(last=1)
     machine = MapMachine(MemberList(members=()))
-    applying = _applying(node, machine, gather_s=1.0)
+    applier = _applier(node, machine, gather_s=1.0)
     shown = []
 
     for padding in (0, 0, 1000, 0, 0, 1000):
         node.last += 1
         node.commands[node.last] = COMMAND + machine.encode(node.last, padding)
-        applying.turn()
-        applying.turn()
+        applier.tick()
+        applier.tick()
         shown.append(machine.applied()[0])
 
     assert shown == [1, 1, 4, 4, 4, 7]
 
 
 def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
-    """P17: heartbeats are sent and answered by the same thread."""
+    """P17: the same thread sends and answers heartbeats."""
     machine = _Slow(entry_s=0.1)
     clock, node = machine.clock, machine.backlog(10)
-    applying = _applying(node, machine, clock=clock)
+    applier = _applier(node, machine, clock=clock)
 
     for _ in range(10):
         before = clock.monotonic()
-        applying.turn()
+        applier.tick()
         assert clock.monotonic() - before < 0.2
 
     assert node.applied == 11
@@ -164,29 +164,27 @@ def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
 
 
 def test_a_turn_ends_in_time_also_if_its_entries_are_empty() -> None:
-    """Decision 113: each takes 256 abandoned uploads along, also those that elections add."""
+    """Even a no-op from an election cleans up 256 abandoned uploads."""
     machine = _Slow(entry_s=0.04)
     node = _Behind(last=200)
-    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
+    applier = _applier(node, machine, clock=machine.clock, entries_max=1024)
     began_s = machine.clock.monotonic()
 
-    applying.turn()
+    applier.tick()
 
     assert 0 < machine.clock.monotonic() - began_s < 0.2
 
 
 @pytest.mark.parametrize(("commit_s", "most"), [(0.001, 6), (0.04, 81)], ids=["ssd", "slow disk"])
 def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, most: int) -> None:
-    """Decision 101: a commit of 16 MiB kept the syncs of clients on the same disk waiting for 30 ms."""
+    """A 16 MiB commit would delay the syncs of clients on the same disk by about 30 ms."""
     machine = _Slow(entry_s=0.001, commit_s=commit_s)
     clock, node = machine.clock, machine.backlog(500)
-    applying = _applying(
-        node, machine, clock=clock, gather_s=0.04, is_newcomer=True, entries_max=1024
-    )
+    applier = _applier(node, machine, clock=clock, gather_s=0.04, is_joining=True, entries_max=1024)
     began_s = clock.monotonic()
 
-    for _ in range(500):  # no time passes between them: nothing waits for more to gather
-        applying.turn()
+    for _ in range(500):  # No time passes between ticks, so no entry waits for a batch.
+        applier.tick()
 
     assert node.applied == node.last
     assert max(machine.commits) <= most
@@ -194,13 +192,13 @@ def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, 
 
 
 def test_a_turn_applies_no_more_bytes_than_it_may() -> None:
-    """The disk is asked for room once a turn."""
+    """Free space is checked only once per tick."""
     machine = _Slow(entry_s=0.0)
     node = machine.backlog(300)
-    applying = _applying(node, machine, clock=machine.clock, entries_max=1024)
-    applying.want(2)
+    applier = _applier(node, machine, clock=machine.clock, entries_max=1024)
+    applier.want(2)
 
-    applying.turn()
+    applier.tick()
 
     applied_bytes = sum(len(node.commands[index]) for index in range(2, node.applied + 1))
     assert 0 < applied_bytes <= RaftSettings().apply_bytes_max

@@ -1,4 +1,4 @@
-"""The boot numbers of peers (protocols.md 1.3)."""
+"""The stored boot numbers of peers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PATH = f"/{BOOTS_NAME}"
 
 
 def test_the_highest_number_survives_every_power_cut() -> None:
-    """protocols.md 1.3: durable when ``saw`` returns, whatever the cache loses; lower ones change nothing."""
+    """The number is durable when ``saw`` returns, and a lower number changes nothing."""
     disk = SimDisk()
     boots = PeerBoots.load(disk, "/")
     boots.saw(PEER, 3)
@@ -37,7 +37,7 @@ def test_the_highest_number_survives_every_power_cut() -> None:
 
 
 def test_a_cut_at_any_step_keeps_the_old_or_the_new() -> None:
-    """A torn file would forget every peer."""
+    """A torn file would lose the numbers of all peers."""
     disk = SimDisk()
     boots = PeerBoots.load(disk, "/")
     boots.saw(PEER, 3)
@@ -53,7 +53,7 @@ def test_a_cut_at_any_step_keeps_the_old_or_the_new() -> None:
 
 
 def test_damage_is_forgotten_and_the_node_starts() -> None:
-    """It only helps to notice another node's fault: no reason to stay down."""
+    """The file only helps to detect faults of other nodes, so its loss must not stop this one."""
     disk = SimDisk()
     PeerBoots.load(disk, "/").saw(PEER, 3)
     disk.open(PATH, writable=True).pwrite(b"?", 5)
@@ -66,7 +66,7 @@ def test_damage_is_forgotten_and_the_node_starts() -> None:
 
 
 def test_without_space_the_number_is_known_while_the_process_lives() -> None:
-    """A full disk must not shut out peers; the next rise writes all."""
+    """A full disk must not block peers. The next increase writes all of the numbers."""
     disk = SimDisk()
     boots = PeerBoots.load(disk, "/")
     disk.fail("pwrite", 1, "enospc")
@@ -80,7 +80,7 @@ def test_without_space_the_number_is_known_while_the_process_lives() -> None:
 
 @pytest.mark.parametrize("operation", ["create", "pwrite", "fsync", "rename", "fsync_directory"])
 def test_an_io_error_stops(operation: str) -> None:
-    """P19: and the number does not count as seen."""
+    """P19: the process stops, and the number is not recorded."""
     disk = SimDisk()
     boots = PeerBoots.load(disk, "/")
     disk.fail(operation, 1, "eio")

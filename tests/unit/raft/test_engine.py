@@ -1,4 +1,4 @@
-"""The tripwire on the library, and what of it must never be reached."""
+"""The version check of PySyncObj, and the parts of it that must be unreachable."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ RAFT = Path(engine.__file__).parent
 
 
 def test_the_library_is_the_one_we_know() -> None:
-    """The pin holds: SHA-256 of ``syncobj.py`` and every name that we hook (pysyncobj.md, item 1)."""
+    """The SHA-256 of ``syncobj.py`` matches, and every overridden name exists."""
     check_library()
 
 
@@ -29,24 +29,26 @@ def test_another_library_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_missing_name_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A hook whose name the library does not look up is no hook."""
-    monkeypatch.setattr(engine, "_METHODS", ["noSuchMethod"])
+    """An override has no effect if the library does not use its name."""
+    monkeypatch.setattr(engine, "LIBRARY_METHODS", ["noSuchMethod"])
 
     with pytest.raises(StartRefused, match="noSuchMethod"):
         check_library()
 
 
 def test_every_hook_overrides_a_name_of_the_library() -> None:
-    """Each ``_SyncObj__`` method of the subclass exists in the library and is in the tripwire's list."""
+    """Each ``_SyncObj__`` method of the subclass exists in the library and is checked at start."""
     hooks = [name for name in vars(SosRaft) if name.startswith("_SyncObj__")]
 
     assert len(hooks) >= 13
     assert all(hasattr(syncobj.SyncObj, name) for name in hooks)
-    assert all(name.removeprefix("_SyncObj__") in engine._METHODS for name in hooks)
+    assert all(name.removeprefix("_SyncObj__") in engine.LIBRARY_METHODS for name in hooks)
 
 
 def test_nothing_of_ours_unpickles() -> None:
-    """P20, D8: no module of the package imports a pickle; the library's own is never handed foreign bytes."""
+    """P20: no module of the package imports pickle, and PySyncObj never unpickles a peer's
+    bytes.
+    """
     for path in RAFT.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Import | ast.ImportFrom):
@@ -54,7 +56,7 @@ def test_nothing_of_ours_unpickles() -> None:
 
 
 def test_nodes_hash_alike_in_every_run() -> None:
-    """Determinism: the library iterates sets of nodes."""
+    """The library iterates over sets of nodes, and simulations must be deterministic."""
     assert hash(PeerNode("n1@0000000000000001")) == 3719586399
     assert PeerNode("a") == PeerNode("a")
     assert PeerNode("a") != PeerNode("b")

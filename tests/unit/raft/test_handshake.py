@@ -1,4 +1,4 @@
-"""The handshake of two cores and the frames after it, as pure functions over bytes."""
+"""The node handshake, the identity rules and the frames, without I/O."""
 
 from __future__ import annotations
 
@@ -23,17 +23,15 @@ from sos.raft.transport.handshake import (
     NONCE_BYTES,
     VERSION,
     Acceptance,
-    Acquaintances,
     Claim,
     Handshake,
     HandshakeFailed,
-    LiveLink,
     LocalIdentity,
     Refusal,
     RefusalCode,
     SessionKeys,
-    judge,
 )
+from sos.raft.transport.identity_rules import KnownPeers, LiveLink, judge
 
 KEY = b"key"
 CLUSTER = b"c" * 16
@@ -60,7 +58,7 @@ def _claim(name: str = "n2", **changes: object) -> Claim:
 
 
 def _sides(dialer_key: bytes = KEY, acceptor_key: bytes = KEY) -> tuple[Handshake, Handshake]:
-    """Both, after their hellos."""
+    """Return a dialer and an acceptor that have exchanged hellos."""
     dialer = Handshake(dialing=True, key=dialer_key, nonce=b"d" * NONCE_BYTES)
     acceptor = Handshake(dialing=False, key=acceptor_key, nonce=b"a" * NONCE_BYTES)
     acceptor.take_hello(dialer.hello())
@@ -78,7 +76,7 @@ def _session() -> tuple[SessionKeys, SessionKeys]:
 
 
 def test_both_sides_learn_the_others_claim_and_share_keys() -> None:
-    """Design 7: the handshake binds cluster id, name and incarnation; each direction has its own key."""
+    """The handshake binds the cluster id, name and incarnation. Each direction has its own key."""
     dialer, acceptor = _sides()
     sent, answered = _claim(), _claim("n1", wanted="", cluster_id=None)
     assert acceptor.open(dialer.claim(sent)) == sent
@@ -89,7 +87,7 @@ def test_both_sides_learn_the_others_claim_and_share_keys() -> None:
 
 
 def test_messages_have_one_size() -> None:
-    """faults.md 85: nothing is parsed before authentication beyond fixed-size messages."""
+    """Only fixed-size messages are parsed before authentication."""
     dialer, _ = _sides()
     sizes = {
         len(dialer.claim(_claim())),
@@ -101,7 +99,7 @@ def test_messages_have_one_size() -> None:
 
 
 def test_another_key_is_refused_on_both_sides() -> None:
-    """Design 10: a node with another key is refused with a clear message on both sides."""
+    """Both sides report a key mismatch clearly."""
     dialer, acceptor = _sides(dialer_key=b"another")
     with pytest.raises(HandshakeFailed) as at_acceptor:
         acceptor.open(dialer.claim(_claim()))
@@ -113,7 +111,7 @@ def test_another_key_is_refused_on_both_sides() -> None:
 
 
 def test_a_refusal_arrives_with_its_detail() -> None:
-    """A stale dialer learns which number its next attempt has to exceed."""
+    """A stale dialer learns the number that its next attempt must exceed."""
     dialer, acceptor = _sides()
     acceptor.open(dialer.claim(_claim()))
     refusal = Refusal(code=RefusalCode.STALE_CONNECTION, detail=9)
@@ -121,7 +119,7 @@ def test_a_refusal_arrives_with_its_detail() -> None:
 
 
 def test_a_recorded_claim_is_worth_nothing_under_a_fresh_nonce() -> None:
-    """faults.md 28: recorded traffic, replayed by a third host, is not accepted."""
+    """A third host cannot authenticate by replaying recorded traffic."""
     dialer, acceptor = _sides()
     recorded = dialer.claim(_claim())
     acceptor.open(recorded)
@@ -132,7 +130,7 @@ def test_a_recorded_claim_is_worth_nothing_under_a_fresh_nonce() -> None:
 
 
 def test_a_reflected_claim_proves_nothing() -> None:
-    """Design 7: who sends a node's own claim back to it has not proved the key."""
+    """Sending a node's own claim back to it does not prove the key."""
     dialer, acceptor = _sides()
     claim = dialer.claim(_claim())
     acceptor.open(claim)
@@ -142,7 +140,7 @@ def test_a_reflected_claim_proves_nothing() -> None:
 
 @pytest.mark.parametrize("at", [0, 1, 20, 100, MESSAGE_BYTES - 1])
 def test_a_changed_byte_is_noticed(at: int) -> None:
-    """Design 7: everything that a claim says is under the MAC."""
+    """The MAC covers every byte of a claim."""
     dialer, acceptor = _sides()
     claim = bytearray(dialer.claim(_claim()))
     claim[at] ^= 1
@@ -152,7 +150,7 @@ def test_a_changed_byte_is_noticed(at: int) -> None:
 
 
 def test_other_protocols_and_versions_are_told_apart() -> None:
-    """A clear reason for whatever else connects to the node port."""
+    """Other clients of the node port are refused with a clear reason."""
     acceptor = Handshake(dialing=False, key=KEY, nonce=b"a" * NONCE_BYTES)
     with pytest.raises(HandshakeFailed) as garbage:
         acceptor.take_hello(b"GET / HTTP/1.1\r\n".ljust(HELLO_BYTES, b"x"))
@@ -173,7 +171,7 @@ def _verdict(
     *,
     local: LocalIdentity = LOCAL,
     wanted: str | None = None,
-    known: Acquaintances = Acquaintances(),  # noqa: B008  frozen
+    known: KnownPeers = KnownPeers(),  # noqa: B008  frozen
 ) -> RefusalCode | None:
     refusal = judge(local, b"own-sess", claim, wanted=wanted, wall_ms=WALL_MS, known=known)
     return refusal.code if refusal is not None else None
@@ -199,49 +197,49 @@ VERDICTS = [
     (
         "who was left out of this epoch, and so removed",
         _claim(epoch=0),
-        {"known": Acquaintances(removed=[_node("n2")])},
+        {"known": KnownPeers(removed=[_node("n2")])},
         RefusalCode.OLD_EPOCH,
     ),
     (
         "a new epoch of a member",
         _claim(epoch=next_epoch(EPOCH, ["whoever"])),
-        {"known": Acquaintances(members=[_node("n1"), _node("n2")])},
+        {"known": KnownPeers(members=[_node("n1"), _node("n2")])},
         RefusalCode.NEW_EPOCH,
     ),
     (
         "a new epoch that a member began",
         _claim(node=_node("n9", 9), epoch=next_epoch(EPOCH, [_node("n2")])),
-        {"known": Acquaintances(members=[_node("n1"), _node("n2")])},
+        {"known": KnownPeers(members=[_node("n1"), _node("n2")])},
         RefusalCode.NEW_EPOCH,
     ),
     (
         "a new epoch that no member began",
         _claim(node=_node("n9", 9), epoch=next_epoch(EPOCH, [_node("n2")])),
-        {"known": Acquaintances(members=[_node("n1"), _node("n2", 5)])},
+        {"known": KnownPeers(members=[_node("n1"), _node("n2", 5)])},
         RefusalCode.OTHER_EPOCH,
     ),
     (
         "a removed incarnation in a new epoch",
         _claim(epoch=next_epoch(EPOCH, [_node("n2")])),
-        {"known": Acquaintances(members=[_node("n1")], removed=[_node("n2")])},
+        {"known": KnownPeers(members=[_node("n1")], removed=[_node("n2")])},
         RefusalCode.REMOVED,
     ),
     (
         "the same in a cluster whose survivors are too many to guess",
         _claim(epoch=next_epoch(EPOCH, [_node("n2")])),
-        {"known": Acquaintances(members=MANY, removed=[_node("n2")])},
+        {"known": KnownPeers(members=MANY, removed=[_node("n2")])},
         RefusalCode.REMOVED,
     ),
     (
         "who joined a removed one there",
         _claim(node=_node("n9", 9), epoch=next_epoch(EPOCH, [_node("n2")])),
-        {"known": Acquaintances(members=MANY, removed=[_node("n2")])},
+        {"known": KnownPeers(members=MANY, removed=[_node("n2")])},
         RefusalCode.OTHER_EPOCH,
     ),
     (
         "a member there",
         _claim(node=MANY[0], epoch=next_epoch(EPOCH, MANY[:5])),
-        {"known": Acquaintances(members=MANY)},
+        {"known": KnownPeers(members=MANY)},
         RefusalCode.NEW_EPOCH,
     ),
     (
@@ -266,50 +264,50 @@ VERDICTS = [
     (
         "a removed incarnation",
         _claim(),
-        {"known": Acquaintances(removed=[_node("n2")])},
+        {"known": KnownPeers(removed=[_node("n2")])},
         RefusalCode.REMOVED,
     ),
     (
         "a lower boot number",
         _claim(),
-        {"known": Acquaintances(boots={_node("n2"): 4})},
+        {"known": KnownPeers(boots={_node("n2"): 4})},
         RefusalCode.OLD_BOOT,
     ),
-    ("a newer connection", _claim(), {"known": Acquaintances(live=[_live(_node("n2"))])}, None),
+    ("a newer connection", _claim(), {"known": KnownPeers(live=[_live(_node("n2"))])}, None),
     (
         "an older connection",
         _claim(),
-        {"known": Acquaintances(live=[_live(_node("n2"), connection=7)])},
+        {"known": KnownPeers(live=[_live(_node("n2"), connection=7)])},
         RefusalCode.STALE_CONNECTION,
     ),
     (
         "a restarted peer, whose old link a stalling node has not dropped",
         _claim(boot=4, session=b"t" * 8, connection=1),
-        {"known": Acquaintances(live=[replace(_live(_node("n2")), is_silent=True)])},
+        {"known": KnownPeers(live=[replace(_live(_node("n2")), is_silent=True)])},
         None,
     ),
     (
         "an image of a running peer, started",
         _claim(boot=4, session=b"t" * 8, connection=1),
-        {"known": Acquaintances(live=[_live(_node("n2"))])},
+        {"known": KnownPeers(live=[_live(_node("n2"))])},
         RefusalCode.DUPLICATE_IDENTITY,
     ),
     (
         "a second process of one identity",
         _claim(session=b"t" * 8),
-        {"known": Acquaintances(live=[_live(_node("n2"))])},
+        {"known": KnownPeers(live=[_live(_node("n2"))])},
         RefusalCode.DUPLICATE_IDENTITY,
     ),
     (
         "a second node of one name",
         _claim(node=_node("n2", 5)),
-        {"known": Acquaintances(live=[_live(_node("n2"))])},
+        {"known": KnownPeers(live=[_live(_node("n2"))])},
         RefusalCode.NAME_TAKEN,
     ),
     (
         "a member that takes its name back from a stranger",
         _claim(),
-        {"known": Acquaintances(members=[_node("n2")], live=[_live(_node("n2", 5))])},
+        {"known": KnownPeers(members=[_node("n2")], live=[_live(_node("n2", 5))])},
         None,
     ),
 ]
@@ -323,7 +321,7 @@ VERDICTS = [
 def test_verdicts(
     claim: Claim, circumstances: dict[str, object], expected: RefusalCode | None
 ) -> None:
-    """protocols.md 1.3, 1.4, 1.6: who is refused, and that merely unknown is not."""
+    """Each identity rule refuses the right peers, and an unknown incarnation is accepted."""
     assert _verdict(claim, **circumstances) is expected  # type: ignore[arg-type]
 
 
@@ -354,7 +352,7 @@ def _sealed(writer: FrameWriter, payloads: list[bytes]) -> bytes:
 @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
 @pytest.mark.parametrize("version", [1, 2])
 def test_frames_arrive_whole_whatever_the_pieces(step: int, version: int) -> None:
-    """Frames of every size, also around the choice of MAC and of buffers, come out as they went in."""
+    """Frames of every size survive, including sizes near the MAC and buffer thresholds."""
     dialer, acceptor = _session()
     sizes = [0, 1, 100, 16 * 1024 - 14, 16 * 1024, 70_000]
     if step > 7:
@@ -365,7 +363,7 @@ def test_frames_arrive_whole_whatever_the_pieces(step: int, version: int) -> Non
 
 
 def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
-    """P18, faults.md 86: a length of 2 GiB ends the connection, nothing is allocated for it."""
+    """P18: a length of 2 GiB closes the connection without an allocation."""
     _, acceptor = _session()
     with pytest.raises(FrameError, match="2147483648"):
         _feed(FrameReader(acceptor.receive, VERSION), (2**31).to_bytes(4, "big") + b"x" * 20, 24)
@@ -374,7 +372,7 @@ def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
 @pytest.mark.parametrize("change", ["flip", "repeat", "skip", "swap", "other direction"])
 @pytest.mark.parametrize("version", [1, 2])
 def test_what_is_not_the_next_frame_ends_the_connection(change: str, version: int) -> None:
-    """faults.md 28: changed, repeated, lost, swapped and reflected frames are refused."""
+    """Modified, repeated, lost, reordered and reflected frames are refused."""
     dialer, acceptor = _session()
     writer = FrameWriter(dialer.send, version)
     first, second = _sealed(writer, [b"first"]), _sealed(writer, [b"second"])
@@ -392,7 +390,7 @@ def test_what_is_not_the_next_frame_ends_the_connection(change: str, version: in
 
 
 def test_a_large_frame_does_not_keep_its_memory() -> None:
-    """P18: memory returns to idle after a large frame."""
+    """P18: memory use returns to its idle level after a large frame."""
     dialer, acceptor = _session()
     reader = FrameReader(acceptor.receive, VERSION)
     _feed(reader, _sealed(FrameWriter(dialer.send, VERSION), [bytes(4 << 20)]), 1 << 20)
@@ -403,7 +401,7 @@ def test_a_large_frame_does_not_keep_its_memory() -> None:
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
-    """Length, counter and channel, too; a longer frame is completed with zeros."""
+    """The MAC also covers length, counter and channel. A lengthened frame is padded with zeros."""
     key = bytes(32)
     frame = _sealed(FrameWriter(key, version), [b"payload"])
     for bit in range(8 * len(frame)):
@@ -415,14 +413,16 @@ def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
 
 
 def test_frames_of_version_1_are_those_of_the_release_before() -> None:
-    """On both sides of the size at which its MAC changes."""
+    """The bytes are pinned on both sides of the size at which version 1 changes its MAC."""
     payloads = [b"x" * size for size in (0, 100, 16 * 1024 - 14, 16 * 1024 - 13, 70_000)]
     data = _sealed(FrameWriter(bytes(range(32)), 1), payloads)
     assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
 
 
 def test_frames_of_version_2_as_they_travel() -> None:
-    """RFC 8439 2.8, with counter and channel in the nonce: two tags under one nonce would give its key away."""
+    """RFC 8439 2.8. The nonce includes the counter, because a repeated nonce reveals the MAC
+    key.
+    """
     key = bytes(range(32))
     headers = [bytes.fromhex(f"0000001d {counter:016x} 01") for counter in range(2)]
     tags = [ChaCha20Poly1305(key).encrypt(header[1:], b"", b"same") for header in headers]

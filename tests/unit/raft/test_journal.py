@@ -1,4 +1,4 @@
-"""The journal: the library's interface, what sync promises, and what damage looks like."""
+"""The journal: PySyncObj's interface, durability, and the detection of corruption."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def make_disk() -> SimDisk:
 
 
 def open_small(disk: SimDisk, **changes: Any) -> FileJournal:
-    """A journal with tiny limits: rare branches must be common."""
+    """Open a journal with tiny limits, which make rare branches common."""
     options: dict[str, Any] = {"segment_bytes": 2048, "kept_bytes_min": 0, "cache_bytes": 1000}
     return open_journal(disk, DIRECTORY, incarnation=INCARNATION, **(options | changes))
 
@@ -55,7 +55,7 @@ def fill(journal: FileJournal, first: int, last: int, term: int = 0, size: int =
 
 
 def compact(journal: FileJournal, position: int) -> None:
-    """Drop all that may go before ``position``; one call drops few segments."""
+    """Drop everything droppable before ``position``. A single call drops only a few segments."""
     target = journal.first_index + position
     first = -1
     while first != journal.first_index:
@@ -69,7 +69,7 @@ def segments(disk: SimDisk) -> list[str]:
 
 # --- the library's interface ----------------------------------------------------------------------
 def test_behaves_as_the_librarys_own_journal() -> None:
-    """Guards: PySyncObj gets from us what its own list gives, for every access it uses."""
+    """Every access that PySyncObj uses returns the same as its in-memory journal."""
     ours, theirs = open_small(make_disk()), MemoryJournal()
     assert len(ours) == 0
     assert (ours.getCurrentTerm(), ours.getVotedForNodeId(), ours.getRaftCommitIndex()) == (
@@ -100,7 +100,7 @@ def test_behaves_as_the_librarys_own_journal() -> None:
 
 
 def test_has_all_that_the_library_may_call() -> None:
-    """House style 8: the library has no types, so nothing else would notice a method that it calls and we lack."""
+    """PySyncObj has no type annotations, so nothing else would detect a missing method."""
     wanted = {name for name in vars(Journal) if callable(getattr(Journal, name))}
 
     assert "setCurrentTerm" in wanted
@@ -108,7 +108,7 @@ def test_has_all_that_the_library_may_call() -> None:
 
 
 def test_an_empty_journal_has_no_entries() -> None:
-    """Guards: the library adds its first no-op only if the length is 0."""
+    """PySyncObj adds its first no-op only if the length is 0."""
     journal = open_small(make_disk())
 
     assert len(journal) == 0
@@ -123,7 +123,7 @@ def test_an_empty_journal_has_no_entries() -> None:
 
 
 def test_reopened_it_holds_what_was_synced(tmp_path: Path) -> None:
-    """Guards promise 1 on a real disk: log, term, vote and commit index survive a restart."""
+    """P1 on a real disk: the log, term, vote and commit index survive a restart."""
     disk = SystemDisk()
 
     def reopen() -> FileJournal:
@@ -153,7 +153,7 @@ def test_reopened_it_holds_what_was_synced(tmp_path: Path) -> None:
 
 
 def test_reads_within_limits() -> None:
-    """Guards pysyncobj.md 16: reading for a peer stops at either limit and always gets on."""
+    """A read for a peer stops at either limit and always makes progress."""
     journal = open_small(make_disk())
     fill(journal, 1, 50)
     journal.add(*entry(51))
@@ -168,7 +168,7 @@ def test_reads_within_limits() -> None:
 
 
 def test_entries_larger_than_a_segment() -> None:
-    """Guards: an entry may be larger than a segment; it gets one of its own."""
+    """An entry that is larger than a segment gets a segment of its own."""
     disk = make_disk()
     journal = open_small(disk)
     journal.add(*entry(1))
@@ -181,7 +181,7 @@ def test_entries_larger_than_a_segment() -> None:
 
 
 def test_wrong_order_is_a_bug_not_a_log() -> None:
-    """Guards: index continuity and ascending terms, before anything is written."""
+    """Consecutive indexes and non-decreasing terms are asserted before anything is written."""
     journal = open_small(make_disk())
     journal.add(*entry(5, 3))
 
@@ -195,7 +195,7 @@ def test_wrong_order_is_a_bug_not_a_log() -> None:
 
 # --- what is durable when -------------------------------------------------------------------------
 def test_one_sync_for_all_that_was_added() -> None:
-    """Guards speed: entries added together share one write and one fdatasync."""
+    """Entries that are added together share one write and one fdatasync."""
     disk = make_disk()
     journal = open_small(disk, segment_bytes=65536)
     fill(journal, 1, 2)
@@ -213,7 +213,7 @@ def test_one_sync_for_all_that_was_added() -> None:
 
 
 def test_commit_index_means_durable() -> None:
-    """P12: Guards pysyncobj.md 4b: the leader's own copy is durable before anything is applied."""
+    """P12: the leader's log is durable before anything is applied."""
     journal = open_small(make_disk())
     fill(journal, 1, 3)
     journal.add(*entry(4))
@@ -228,7 +228,7 @@ def test_commit_index_means_durable() -> None:
 
 
 def test_truncation_lowers_the_synced_index_until_the_next_sync() -> None:
-    """Guards: an acknowledgement never tells of an entry that was replaced and not synced again."""
+    """An acknowledgement never covers an entry that was replaced and not synced again."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 30)
@@ -245,7 +245,7 @@ def test_truncation_lowers_the_synced_index_until_the_next_sync() -> None:
 
 
 def test_vote_before_any_entry_makes_the_log_durable_first() -> None:
-    """Guards: a vote without segments is how a deleted log looks, so it never arises otherwise."""
+    """A vote without segments looks like a deleted log, so it must never occur otherwise."""
     disk = make_disk()
     journal = open_small(disk)
     journal.add(*entry(1))
@@ -256,7 +256,7 @@ def test_vote_before_any_entry_makes_the_log_durable_first() -> None:
 
 
 def test_same_term_and_vote_are_not_written_again() -> None:
-    """Guards speed: only a change costs a sync."""
+    """Only a change of the term or vote costs a sync."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -268,9 +268,9 @@ def test_same_term_and_vote_are_not_written_again() -> None:
     assert disk.calls == before
 
 
-# --- dropping what is no longer needed ------------------------------------------------------------
+# --- compaction -----------------------------------------------------------------------------------
 def test_only_whole_segments_go_and_enough_stays() -> None:
-    """Guards limits: compaction rewrites nothing, keeps ``kept_bytes_min``, and stops at the target."""
+    """Compaction rewrites nothing, keeps ``kept_bytes_min``, and stops at the target."""
     disk = make_disk()
     journal = open_small(disk, kept_bytes_min=6000)
     fill(journal, 1, 100)
@@ -291,7 +291,7 @@ def test_only_whole_segments_go_and_enough_stays() -> None:
 
 
 def test_an_io_error_of_an_unlink_stops_and_leaves_the_rest_in_step() -> None:
-    """P19: what went before the error is gone for good, and the log still knows where it begins."""
+    """P19: segments unlinked before the error stay gone, and the first index remains correct."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 60)
@@ -315,7 +315,7 @@ def test_an_io_error_of_an_unlink_stops_and_leaves_the_rest_in_step() -> None:
 
 
 def test_a_held_snapshot_keeps_its_entries_up_to_the_maximum() -> None:
-    """Guards: a member that pulls a snapshot finds what follows it, but not at any price."""
+    """The entries after a snapshot in transit are kept, but only up to the size limit."""
     journal = open_small(make_disk(), kept_bytes_max=8000)
     fill(journal, 1, 40)
     journal.hold_from(20)
@@ -336,7 +336,7 @@ def test_a_held_snapshot_keeps_its_entries_up_to_the_maximum() -> None:
 
 
 def test_reset_to_a_snapshot() -> None:
-    """Guards protocols.md 6: the log is [S-1, S] and goes on from there."""
+    """After a reset, the log is [S-1, S] and continues from there."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 60)
@@ -351,7 +351,7 @@ def test_reset_to_a_snapshot() -> None:
 
 
 def test_the_cache_is_bounded_and_never_wrong() -> None:
-    """Guards memory: only recent entries stay in memory, and all others come back from disk."""
+    """Only recent entries stay in memory, and the others are read from disk."""
     journal = open_small(make_disk(), cache_bytes=3000)
     fill(journal, 1, 400)
 
@@ -362,7 +362,7 @@ def test_the_cache_is_bounded_and_never_wrong() -> None:
 
 # --- faults ---------------------------------------------------------------------------------------
 def test_a_full_disk_loses_nothing_and_may_be_tried_again() -> None:
-    """Guards: DiskFull leaves the journal usable; what was added goes with the next sync."""
+    """The journal stays usable after DiskFull, and the next sync writes the pending entries."""
     for kind in ("enospc", "short"):
         for operation in ("create", "fallocate", "pwrite", "rename"):
             if kind == "short" and operation != "pwrite":
@@ -391,7 +391,7 @@ def test_a_full_disk_loses_nothing_and_may_be_tried_again() -> None:
 
 @pytest.mark.parametrize("operation", ["pwrite", "fdatasync", "fsync", "fsync_directory", "create"])
 def test_an_io_error_stops_for_good(operation: str) -> None:
-    """P19: Guards design 11: after a failed write or sync nothing is acknowledged any more."""
+    """P19: nothing is acknowledged after a failed write or sync."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 3)
@@ -414,7 +414,7 @@ def test_an_io_error_stops_for_good(operation: str) -> None:
 
 
 def test_an_io_error_of_the_vote_stops_for_good() -> None:
-    """Guards: a vote whose sync failed is never told to anybody."""
+    """A vote whose sync failed is never sent."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -430,7 +430,7 @@ def test_an_io_error_of_the_vote_stops_for_good() -> None:
 
 @needs("tmpfs")
 def test_a_vote_needs_no_free_space(tmp_path: Path) -> None:
-    """A disk may run full between asking for room and the vote: that must not end the node. Nor the next vote."""
+    """A disk that fills after the space check must not stop the node at this vote or the next."""
     with tmpfs.small_disk(tmp_path, 1 << 20):
         directory = str(tmp_path / "journal")
         os.mkdir(directory)
@@ -452,7 +452,7 @@ def test_a_vote_needs_no_free_space(tmp_path: Path) -> None:
 
 
 def test_term_and_vote_of_one_request_need_no_free_space() -> None:
-    """Room is asked for once a message, and who fills the disk may take the block that the first write gave back."""
+    """Space is checked once per message, and another process may take the block that is freed."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -468,7 +468,7 @@ def test_term_and_vote_of_one_request_need_no_free_space() -> None:
 
 
 def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
-    """The spare that found no room is made within a second of there being some, and then a vote needs none."""
+    """A missing spare is created within a second of space becoming free."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -477,7 +477,8 @@ def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
     assert disk.listing(DIRECTORY).count("vote.spare") == 0
 
     journal.onOneSecondTimer()
-    assert disk.size(f"{DIRECTORY}/vote.spare") > 0  # the next vote would do with the other one
+    # Check it directly, because the next vote could use the other spare.
+    assert disk.size(f"{DIRECTORY}/vote.spare") > 0
     disk.fail("create", 1, "enospc", part="vote")
     journal.setCurrentTerm(2, "n1@00")
 
@@ -489,7 +490,7 @@ def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
 def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: it is looked at every second, and two such looks in a minute left the node down."""
+    """The spares are checked every second, so a brief memory shortage must not stop the node."""
     journal = open_journal(SystemDisk(), str(tmp_path), incarnation=INCARNATION)
     fill(journal, 1, 1)
 
@@ -503,7 +504,7 @@ def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
 
 
 def test_a_spare_without_a_block_is_none() -> None:
-    """A vote that finds no space leaves no empty spare, and one that an earlier version left is made anew."""
+    """A vote on a full disk leaves no empty spare, and one from an older release is replaced."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -522,7 +523,7 @@ def test_a_spare_without_a_block_is_none() -> None:
 
 
 def test_pages_of_a_failed_sync_are_not_trusted_after_a_restart() -> None:
-    """Guards: a killed process' unsynced records count only after they were written and synced again."""
+    """The unsynced records of a killed process count only after they are rewritten and synced."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 3)
@@ -541,7 +542,7 @@ def test_pages_of_a_failed_sync_are_not_trusted_after_a_restart() -> None:
 
 
 def test_what_a_torn_batch_left_never_comes_back() -> None:
-    """Guards write once: an entry appended after a torn tail has none of the torn ones behind it."""
+    """No torn entry reappears behind an entry that is appended after recovery."""
     disk = make_disk()
     journal = open_small(disk, segment_bytes=8192)
     fill(journal, 1, 2, size=480)
@@ -571,7 +572,7 @@ def test_what_a_torn_batch_left_never_comes_back() -> None:
 
 
 def test_what_a_short_write_left_never_comes_back() -> None:
-    """Guards write once: after DiskFull other entries may follow, and those half written are no danger."""
+    """Entries that were half written before DiskFull never reappear behind later entries."""
     disk = make_disk()
     journal = open_small(disk, segment_bytes=8192)
     fill(journal, 1, 2, size=480)
@@ -591,7 +592,7 @@ def test_what_a_short_write_left_never_comes_back() -> None:
 
 
 def test_rot_in_the_first_batch_of_a_segment_is_damage() -> None:
-    """P1: Guards: what was durable before the segment had its name is never taken for a torn tail."""
+    """P1: data that was durable before the segment's rename is never treated as a torn tail."""
     disk = make_disk()
     fill(open_small(disk), 1, 1)
 
@@ -602,7 +603,7 @@ def test_rot_in_the_first_batch_of_a_segment_is_damage() -> None:
 
 
 def test_what_a_failed_sync_left_in_the_page_cache_is_written_again() -> None:
-    """Guards: ext4 shows the pages of a failed sync as clean; a restart may see entries that are not there."""
+    """ext4 marks the pages of a failed sync as clean, so a restart may see entries not on disk."""
     disk = make_disk()
     disk.stale_cache = True
     journal = open_small(disk)
@@ -621,7 +622,7 @@ def test_what_a_failed_sync_left_in_the_page_cache_is_written_again() -> None:
 
 
 def test_no_space_or_io_error_at_start() -> None:
-    """Guards: a start that fails says why in one line, with the right exit code."""
+    """A failed start gives its reason in one line and has the right exit code."""
     disk = make_disk()
     disk.fail("create", 1, "enospc")
     with pytest.raises(StartRefused, match="no space"):
@@ -635,7 +636,7 @@ def test_no_space_or_io_error_at_start() -> None:
 
 
 def test_rot_found_while_running_stops() -> None:
-    """P10: Guards: an old entry that no longer reads as written is never sent to anybody."""
+    """P10: an old entry that has become corrupt is never sent to a peer."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 40)
@@ -694,7 +695,7 @@ DAMAGES = [
 
 @pytest.mark.parametrize("kind", DAMAGES)
 def test_damage_is_refused(kind: str) -> None:
-    """P16: Guards pysyncobj.md 3: damage before the tail means that the node must not vote."""
+    """P16: a node whose journal is corrupt before the tail must not vote."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 30)
@@ -713,7 +714,7 @@ def test_damage_is_refused(kind: str) -> None:
 
 
 def test_a_rotten_vote_of_a_log_without_terms_is_refused() -> None:
-    """P9: read as "term 0, nobody" it would fit that log, and this node could vote twice in one term."""
+    """P9: if the vote were read as term 0, it would fit the log, and the node could vote twice."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -725,7 +726,7 @@ def test_a_rotten_vote_of_a_log_without_terms_is_refused() -> None:
 
 
 def test_an_old_vote_file_put_back_is_refused() -> None:
-    """Guards: a vote that is older than the log was rolled back: the node could vote twice."""
+    """A vote that is older than the log was rolled back, so the node could vote twice."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 1)
@@ -740,7 +741,7 @@ def test_an_old_vote_file_put_back_is_refused() -> None:
 
 
 def test_a_journal_of_another_incarnation_is_refused() -> None:
-    """Guards protocols.md 1: files of another incarnation promise nothing for this one."""
+    """The files of another incarnation say nothing about this incarnation's promises."""
     disk = make_disk()
     journal = open_small(disk)
     fill(journal, 1, 3)
@@ -750,7 +751,7 @@ def test_a_journal_of_another_incarnation_is_refused() -> None:
 
 
 def test_failpoints_of_journal_and_vote_are_reached() -> None:
-    """Guards faults.md 3.7: every failpoint of these files is passed."""
+    """Every failpoint in the journal and the vote file is reachable."""
     failpoints.arm("put.spool.created=eio", test_mode=True)
     try:
         journal = open_small(make_disk())

@@ -1,4 +1,4 @@
-"""The bytes of journal and vote, pinned: a later version must go on reading files of this one."""
+"""Pins the bytes of the journal and the vote file, which later releases must still read."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ VOTES: Final = {
 
 @pytest.mark.parametrize("name", HEADERS)
 def test_the_bytes_of_a_segment_header(name: str) -> None:
-    """On-disk format 1: house style 7."""
+    """On-disk format 1 of the segment header."""
     data = bytes.fromhex(GOLDEN[name])
 
     assert encode_header(HEADERS[name]) == data
@@ -67,7 +67,9 @@ def test_the_bytes_of_a_segment_header(name: str) -> None:
 
 
 def test_the_bytes_of_records() -> None:
-    """On-disk format 1: head, payload, and the seed that ties a record to its segment and node."""
+    """On-disk format 1 of records, including the seed that ties a record to its segment and
+    node.
+    """
     data, seed = bytes.fromhex(GOLDEN["records"]), segment_seed(INCARNATION, 3)
     entries = [(b"\x01", 17, 4), (b"\x00\x01\x90", 18, 5)]
 
@@ -81,7 +83,7 @@ def test_the_bytes_of_records() -> None:
 
 @pytest.mark.parametrize("name", VOTES)
 def test_the_bytes_of_a_vote(name: str) -> None:
-    """On-disk format 1: a vote that is not read back is a vote that may be given twice."""
+    """On-disk format 1 of the vote. A node that cannot read its vote could vote twice."""
     data = bytes.fromhex(GOLDEN[name])
 
     assert encode_vote(VOTES[name], INCARNATION) == data
@@ -90,7 +92,7 @@ def test_the_bytes_of_a_vote(name: str) -> None:
 
 
 def test_the_bytes_of_the_progress_sector() -> None:
-    """On-disk format 1: one sector, written in place."""
+    """On-disk format 1 of the progress hint, which is one sector written in place."""
     data = bytes.fromhex(GOLDEN["progress"])
     progress = Progress(commit_index=18, segment_id=3, durable_offset=640)
 
@@ -101,7 +103,7 @@ def test_the_bytes_of_the_progress_sector() -> None:
 
 @pytest.mark.parametrize("name", GOLDEN)
 def test_every_bit_is_under_a_checksum(name: str) -> None:
-    """Fault 48: no single flipped bit passes."""
+    """Every single flipped bit is detected."""
     data, seed = bytearray.fromhex(GOLDEN[name]), segment_seed(INCARNATION, 3)
     parsers: dict[str, Callable[[], object]] = {
         "header": lambda: parse_header(bytes(data)),

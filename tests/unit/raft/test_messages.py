@@ -1,4 +1,4 @@
-"""Frames between cores: every kind round trips, everything else is refused."""
+"""Raft frames: every kind of message round-trips, and everything else is refused."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ MEMBERS = MemberList(
 
 @pytest.mark.parametrize("message", ALL, ids=lambda message: type(message).__name__)
 def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
-    """What a peer gets is what was sent (P10)."""
+    """P10: a peer decodes exactly what was sent."""
     assert decode(encode(message)) == message
 
 
@@ -103,14 +103,14 @@ def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
     ],
 )
 def test_anything_else_is_refused(frame: bytes) -> None:
-    """P20: no pickle, no message of the library, nothing outside its schema reaches the core (D8)."""
+    """P20: pickles, PySyncObj's own messages and malformed frames never reach the engine."""
     with pytest.raises(MessageRefused):
         decode(frame)
 
 
 @given(st.binary(max_size=200))
 def test_random_bytes_raise_nothing_else(frame: bytes) -> None:
-    """A parser of hostile bytes raises its declared error only (faults.md 3.2)."""
+    """The parser raises only its declared error, whatever the input."""
     try:
         decode(frame)
     except MessageRefused:
@@ -119,7 +119,7 @@ def test_random_bytes_raise_nothing_else(frame: bytes) -> None:
 
 @given(st.binary(min_size=1, max_size=60), st.integers(0, 59), st.integers(0, 7))
 def test_a_flipped_bit_is_refused_or_a_message(command: bytes, at: int, bit: int) -> None:
-    """As above, close to real frames."""
+    """The parser also raises only its declared error for input that is close to a valid frame."""
     frame = bytearray(encode(Append(3, 1, 2, 1, [1, 3], [command, b"\x01"])))
     frame[at % len(frame)] ^= 1 << bit
     try:
@@ -129,7 +129,7 @@ def test_a_flipped_bit_is_refused_or_a_message(command: bytes, at: int, bit: int
 
 
 def test_a_member_list_keeps_its_form() -> None:
-    """The bytes of a list entry are fixed from the first version on: golden."""
+    """The bytes of a member list entry are pinned from the first version on."""
     payload = encode_members(MEMBERS)
 
     assert decode_members(payload) == MEMBERS
@@ -141,7 +141,7 @@ def test_a_member_list_keeps_its_form() -> None:
 
 
 def test_the_catalog_reads_the_same_list() -> None:
-    """One entry, two readers: Raft when it is appended, the catalog when it is applied."""
+    """Raft decodes the entry when it is appended, and the catalog when it is applied."""
     members = catalog_codec.decode_members(encode_members(MEMBERS))
 
     assert catalog_codec.encode_members(members) == encode_members(MEMBERS)
@@ -169,6 +169,6 @@ def test_the_catalog_reads_the_same_list() -> None:
     ],
 )
 def test_a_bad_member_list_is_refused(payload: bytes) -> None:
-    """Version, order, one incarnation a name, and sizes are checked before a list can be in force."""
+    """The version, order, sizes and uniqueness of names are checked before a list takes effect."""
     with pytest.raises(MessageRefused):
         decode_members(payload)

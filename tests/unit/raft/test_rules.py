@@ -1,4 +1,4 @@
-"""The pure rules of Raft around the core: sanitizer, member lists, reads, elections, snapshots."""
+"""Raft's decision rules: append checks, member lists, read index, pre-vote and snapshots."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from dataclasses import dataclass
 import pytest
 
 from sos.raft.api import LogDetached
-from sos.raft.append_check import Fresh, Matched, Rejected, Verdict, WouldCutCommitted, judge_append
+from sos.raft.election import PreVoteRound, grants_pre_vote
+from sos.raft.follower import Fresh, Matched, Rejected, Verdict, WouldCutCommitted, judge_append
 from sos.raft.members import ChangeRefusal, ListHistory, Member, MemberList, check_change
 from sos.raft.messages import Append
-from sos.raft.pre_vote import PreVoteRound, grants_pre_vote
-from sos.raft.read_index import BarrierQuestions, LocalBarrier, ReadRounds
+from sos.raft.read_index import LocalBarrier, ReadIndexRequests, ReadRounds
 from sos.raft.snapshot import (
     InstallDecision,
     SnapshotPoint,
@@ -24,7 +24,7 @@ from sos.raft.snapshot import (
 
 @dataclass
 class FakeLog:
-    """Terms of the entries from ``first_index`` on."""
+    """A log that has only the terms of its entries, from ``first_index`` on."""
 
     first_index: int
     terms: list[int]
@@ -49,8 +49,8 @@ def _append(prev_index: int, prev_term: int, *terms: int) -> Append:
     ("message", "verdict"),
     [
         (_append(14, 3), Matched(14)),
-        (_append(12, 2), Matched(12)),  # a heartbeat says nothing about what follows
-        (_append(10, 1, 1, 2, 2), Matched(13)),  # an old append, late: nothing is cut (D4)
+        (_append(12, 2), Matched(12)),  # A heartbeat says nothing about later entries.
+        (_append(10, 1, 1, 2, 2), Matched(13)),  # A delayed append truncates nothing.
         (_append(14, 3, 3, 4), Fresh(0, 14, 3, False, 16)),
         (_append(12, 2, 2, 3, 4), Fresh(2, 14, 3, False, 15)),
         (_append(12, 2, 2, 4), Fresh(1, 13, 2, True, 14)),
@@ -63,7 +63,7 @@ def _append(prev_index: int, prev_term: int, *terms: int) -> Append:
     ],
 )
 def test_only_the_first_difference_cuts(message: Append, verdict: Verdict) -> None:
-    """P1: what is in the log and matches stays there (pysyncobj.md, item 6; Raft dissertation 3.5)."""
+    """P1: matching entries stay in the log (Raft dissertation 3.5)."""
     assert judge_append(LOG, 12, message) == verdict
 
 
@@ -79,7 +79,7 @@ def _check(proposed: MemberList, *, own: bool = True, last: bool = True) -> Chan
 
 
 def test_one_member_at_a_time() -> None:
-    """P10: lists that differ by one member have overlapping majorities (protocols.md 3.1)."""
+    """P10: lists that differ by one member have overlapping quorums."""
     leaving = Member(node=B.node, address="x", leaving=True)
 
     assert _check(ABC.with_member(D)) is None
@@ -91,47 +91,47 @@ def test_one_member_at_a_time() -> None:
 
 
 def test_a_list_waits_for_the_one_before() -> None:
-    """P10: split brain otherwise (D5; protocols.md 3.2)."""
+    """P10: two concurrent changes could cause a split brain."""
     assert _check(ABC.with_member(D), own=False) is ChangeRefusal.OWN_TERM_NOT_COMMITTED
     assert _check(ABC.with_member(D), last=False) is ChangeRefusal.LAST_LIST_NOT_COMMITTED
 
 
 def test_other_lists_are_refused() -> None:
-    """A leader hands over before it goes (protocols.md 3.5)."""
+    """In particular, a leader must transfer leadership before it is removed."""
     assert _check(ABC.without(A.node)) is ChangeRefusal.REMOVES_LEADER
     assert _check(MemberList(members=())) is ChangeRefusal.WOULD_BE_EMPTY
 
 
 def test_one_name_has_one_incarnation() -> None:
-    """P16: a wiped member is another one (protocols.md 1.1)."""
+    """P16: a wiped node is a different member."""
     with pytest.raises(AssertionError):
         MemberList(members=(A, B, B2))
 
 
 def test_the_list_in_force_follows_the_log() -> None:
-    """A list is in force when appended; truncation brings the one before back (protocols.md 3.1)."""
+    """A list takes effect when it is appended, and truncation restores the previous list."""
     lists = ListHistory(base_index=5, base=ABC)
     with_d = ABC.with_member(D)
 
     lists.append(8, with_d)
     lists.append(11, with_d.without(B.node))
-    assert (lists.in_force_index, lists.in_force) == (11, with_d.without(B.node))
+    assert (lists.effective_index, lists.in_force) == (11, with_d.without(B.node))
     assert not lists.truncate_from(12)
     assert lists.truncate_from(9)
-    assert (lists.in_force_index, lists.in_force) == (8, with_d)
+    assert (lists.effective_index, lists.in_force) == (8, with_d)
     lists.applied(8)
     assert not lists.truncate_from(9)
     assert lists.in_force == with_d
     lists.reset(20, ABC)
-    assert (lists.in_force_index, lists.in_force) == (20, ABC)
+    assert (lists.effective_index, lists.in_force) == (20, ABC)
 
 
 VOTERS = frozenset({"a", "b", "c"})
 
 
 def test_a_round_needs_a_majority_after_it_began() -> None:
-    """P8: only an answer to this question, in this term, of a voter, counts (Raft dissertation 6.4)."""
-    rounds: ReadRounds[str] = ReadRounds(seq=100, again_s=1.0)
+    """P8: only a voter's reply to this round in this term counts (Raft dissertation 6.4)."""
+    rounds: ReadRounds[str] = ReadRounds(seq=100, retry_s=1.0)
     rounds.add("first")
     seq = rounds.begin(now_s=0.0, term=3, commit_index=7)
     assert seq == 101
@@ -147,8 +147,8 @@ def test_a_round_needs_a_majority_after_it_began() -> None:
 
 
 def test_waiters_share_rounds_and_none_blocks() -> None:
-    """All that came before a round share it; a lost answer does not hold up the next (P17)."""
-    rounds: ReadRounds[str] = ReadRounds(seq=0, again_s=1.0)
+    """P17: earlier waiters share a round, and a lost reply does not delay the next round."""
+    rounds: ReadRounds[str] = ReadRounds(seq=0, retry_s=1.0)
     rounds.add("one")
     rounds.add("two")
     assert rounds.begin(now_s=0.0, term=3, commit_index=7) == 1
@@ -163,8 +163,8 @@ def test_waiters_share_rounds_and_none_blocks() -> None:
 
 
 def test_a_leader_alone_confirms_itself() -> None:
-    """A cluster of one needs nobody."""
-    rounds: ReadRounds[str] = ReadRounds(seq=0, again_s=1.0)
+    """A single node is its own quorum."""
+    rounds: ReadRounds[str] = ReadRounds(seq=0, retry_s=1.0)
     rounds.add("one")
     rounds.begin(now_s=0.0, term=1, commit_index=4)
 
@@ -172,55 +172,55 @@ def test_a_leader_alone_confirms_itself() -> None:
 
 
 def _nobody(index: int | None) -> None:
-    """Not called."""
+    """A callback that is never called."""
 
 
 def test_a_question_is_asked_once_and_again() -> None:
-    """One question at a time; without an answer it is asked anew. What was refused has no answer."""
-    questions = BarrierQuestions(seq=5, again_s=1.0, pause_s=0.1)
+    """One request is in flight at a time and is retried. A rejected request serves no waiter."""
+    requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     waiter = LocalBarrier(_nobody, 3.0)
-    questions.add(waiter)
-    assert questions.next_question(now_s=0.0) == 6
-    assert questions.next_question(now_s=0.9) is None
-    assert questions.next_question(now_s=1.0) == 7
+    requests.add(waiter)
+    assert requests.next_request(now_s=0.0) == 6
+    assert requests.next_request(now_s=0.9) is None
+    assert requests.next_request(now_s=1.0) == 7
 
-    questions.unanswered(7, now_s=1.0)
-    assert questions.answered(6) == []
-    assert questions.answered(7) == []
-    assert questions.next_question(now_s=1.05) is None
-    assert questions.next_question(now_s=1.1) == 9
-    assert questions.answered(9) == [waiter]
-    assert questions.idle
+    requests.unanswered(7, now_s=1.0)
+    assert requests.answered(6) == []
+    assert requests.answered(7) == []
+    assert requests.next_request(now_s=1.05) is None
+    assert requests.next_request(now_s=1.1) == 9
+    assert requests.answered(9) == [waiter]
+    assert requests.idle
 
 
 def test_a_late_answer_serves_those_who_came_before_its_question() -> None:
-    """From a far leader every answer is late. Who came after the question may know of a newer write (P8)."""
-    questions = BarrierQuestions(seq=5, again_s=1.0, pause_s=0.1)
+    """P8: a distant leader's replies are all late, and a later waiter may know of a newer write."""
+    requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     first, second, third = (LocalBarrier(_nobody, deadline_s) for deadline_s in (3.0, 4.0, 5.0))
     for number, waiter in enumerate((first, second, third)):
-        questions.add(waiter)
-        assert questions.next_question(now_s=float(number)) == 6 + number
+        requests.add(waiter)
+        assert requests.next_request(now_s=float(number)) == 6 + number
 
-    assert questions.answered(9) == []  # of a former life
-    assert questions.answered(6) == [first]
-    assert questions.answered(6) == []
-    assert questions.answered(8) == [second, third]
-    assert questions.idle
+    assert requests.answered(9) == []  # This reply is for a request from before a restart.
+    assert requests.answered(6) == [first]
+    assert requests.answered(6) == []
+    assert requests.answered(8) == [second, third]
+    assert requests.idle
 
 
 def test_late_waiters_are_taken_out() -> None:
-    """Every barrier ends by its deadline (P17)."""
-    questions = BarrierQuestions(seq=5, again_s=1.0, pause_s=0.1)
+    """P17: every barrier ends by its deadline."""
+    requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     waiters = [LocalBarrier(_nobody, deadline_s) for deadline_s in (1.0, 2.0)]
     for waiter in waiters:
-        questions.add(waiter)
+        requests.add(waiter)
 
-    assert questions.drop(lambda waiter: waiter.deadline_s <= 1.5) == waiters[:1]
-    assert questions.take_all() == waiters[1:]
+    assert requests.drop(lambda waiter: waiter.deadline_s <= 1.5) == waiters[:1]
+    assert requests.take_all() == waiters[1:]
 
 
 def test_a_majority_of_grants_lets_an_election_begin() -> None:
-    """P17: one node alone disturbs nobody (Raft dissertation 9.6)."""
+    """P17: an isolated node cannot disrupt the cluster (Raft dissertation 9.6)."""
     round_ = PreVoteRound(round_s=0.5, resend_s=0.1)
     assert not round_.due(now_s=0.0, term=4, voters=VOTERS, self_node="a")
     assert round_.ask(now_s=0.0)
@@ -235,7 +235,7 @@ def test_a_majority_of_grants_lets_an_election_begin() -> None:
 
 
 def test_grants_of_an_old_round_are_void() -> None:
-    """A grant says that no leader was heard of *now*."""
+    """A grant only says that the voter has no leader at that moment."""
     round_ = PreVoteRound(round_s=0.5, resend_s=0.1)
     round_.due(now_s=0.0, term=4, voters=VOTERS, self_node="a")
     round_.granted_by("b", 4)
@@ -257,7 +257,7 @@ def test_grants_of_an_old_round_are_void() -> None:
 def test_who_helps_a_candidate(
     candidate: tuple[int, int], heard_s: float, leads: bool, granted: bool
 ) -> None:
-    """P17: a log that is up to date, and no leader in sight (pysyncobj.md, item 7)."""
+    """P17: a grant needs an up-to-date log and no live leader."""
     assert granted == grants_pre_vote(
         candidate_log=candidate,
         own_log=(3, 9),
@@ -284,22 +284,23 @@ def _point(index: int, term: int) -> SnapshotPoint:
     ],
 )
 def test_a_matching_log_is_kept(point: SnapshotPoint, decision: InstallDecision) -> None:
-    """P1: what follows a snapshot in the log may be acknowledged (pysyncobj.md 1.3; Raft, section 7)."""
+    """P1: entries after a snapshot may be acknowledged (Raft paper, section 7)."""
     assert decide_install(LOG, 12, point) is decision
 
 
 def test_an_install_that_a_crash_cut_is_finished() -> None:
-    """P22: the catalog's pointer moved, the journal was not reset yet (protocols.md 6)."""
+    """P22: the crash came after the catalog swap and before the journal reset."""
     point = _point(20, 4)
 
     assert must_finish_install(LOG, (20, 4), point)
     assert not must_finish_install(LOG, (14, 3), None)
-    assert not must_finish_install(LOG, (21, 4), point)  # it went on since: not ours to repair
+    # The catalog has applied entries since, so this is not an interrupted install.
+    assert not must_finish_install(LOG, (21, 4), point)
     assert not must_finish_install(LOG, (13, 2), _point(13, 2))
 
 
 def test_a_copy_that_was_put_back_does_not_erase_the_log() -> None:
-    """Scenario 52: a backup of a catalog that had just come as a copy, older than all that the journal still has."""
+    """The catalog is a restored backup of a fresh snapshot that is older than the whole journal."""
     old = (LOG.first_index - 1, 1)
 
     assert not must_finish_install(LOG, old, _point(*old))
@@ -308,7 +309,7 @@ def test_a_copy_that_was_put_back_does_not_erase_the_log() -> None:
 
 @pytest.mark.parametrize("applied", [(15, 3), (14, 2), (9, 1)])
 def test_a_log_that_lost_something_is_not_used(applied: tuple[int, int]) -> None:
-    """P16: such a node comes back as a wiped one (protocols.md 1.2)."""
+    """P16: such a node must rejoin as a wiped member."""
     check_attached(LOG, (14, 3))
 
     with pytest.raises(LogDetached):

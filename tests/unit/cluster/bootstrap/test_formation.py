@@ -1,4 +1,4 @@
-"""The messages of the formation, the record that is made, and what is said when nothing can form."""
+"""Formation's messages, rules and record, and the reasons that it reports for waiting."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _report(stand: Stand, **changes: object) -> Report:
     return replace(report, **changes)  # type: ignore[arg-type]
 
 
-# --- messages ---------------------------------------------------------------------------------------
+# --- messages -------------------------------------------------------------------------------------
 MESSAGES = [
     _report(_empty("n2")),
     _report(_prepared("n2"), root_keys=b"r" * 32),
@@ -85,7 +85,7 @@ MESSAGES = [
 
 @pytest.mark.parametrize("message", MESSAGES)
 def test_messages_come_back(message: Report | Prepare | FormedNotice) -> None:
-    """What one node says is what the other hears."""
+    """A peer decodes exactly what was sent."""
     assert decode(encode(message)) == message
 
 
@@ -113,7 +113,7 @@ NONSENSE = [
 
 @pytest.mark.parametrize("fields", NONSENSE)
 def test_nonsense_is_refused(fields: object) -> None:
-    """faults.md 3.6: wrong types, counts and sizes from an authenticated peer: one declared error."""
+    """Wrong types, counts and sizes from an authenticated peer raise the declared error."""
     with pytest.raises(MessageRefused):
         decode(pack(fields))
 
@@ -121,16 +121,16 @@ def test_nonsense_is_refused(fields: object) -> None:
 @given(st.binary(max_size=200))
 @example(b"\x98\x01" + b"\xc0" * 7)
 def test_any_bytes_give_a_message_or_the_declared_error(data: bytes) -> None:
-    """faults.md 2: only the declared error may rise."""
+    """The parser raises only its declared error, whatever the input."""
     try:
         decode(data)
     except MessageRefused:
         return
 
 
-# --- rules (the search over all of them is test_formation_model.py) ---------------------------------------
+# --- rules (test_formation_model.py searches all interleavings) -----------------------------------
 def test_only_the_first_name_proposes_when_all_are_there() -> None:
-    """protocols.md 2.1."""
+    """A round needs the first seed as its proposer and every seed connected."""
     seen = {"n2": _empty("n2"), "n3": _empty("n3")}
     assert rules.round_to_propose(_empty("n1"), NAMES, seen) == 1
     assert rules.round_to_propose(_empty("n1"), NAMES, {"n2": _empty("n2")}) is None
@@ -140,7 +140,7 @@ def test_only_the_first_name_proposes_when_all_are_there() -> None:
 
 
 def test_a_wiped_proposer_begins_above_what_the_others_promised() -> None:
-    """protocols.md 2.3: a higher round, so that those who promised can move."""
+    """Prepared nodes can move only to a higher round."""
     seen = {"n2": _prepared("n2"), "n3": _empty("n3")}
     assert rules.round_to_propose(_empty("n1", 5), NAMES, seen) == 2
     offer = Promise(round_number=2, cluster_id=b"d" * 16, nodes=(_node("n1", 5), *NODES[1:]))
@@ -149,7 +149,7 @@ def test_a_wiped_proposer_begins_above_what_the_others_promised() -> None:
 
 
 def test_a_promise_is_kept_while_all_that_it_names_are_there() -> None:
-    """protocols.md 2.3: a prepared node moves only if an incarnation of its promise is gone."""
+    """A prepared node changes its promise only if an incarnation in it is gone."""
     offer = replace(PROMISE, round_number=2, cluster_id=b"d" * 16)
     seen = {"n1": _prepared("n1", offer), "n3": _empty("n3")}
     assert not rules.may_prepare(_prepared("n2"), NAMES, seen, NODES[0], offer)
@@ -157,7 +157,7 @@ def test_a_promise_is_kept_while_all_that_it_names_are_there() -> None:
 
 
 def test_a_formed_peer_counts_as_one_that_promised() -> None:
-    """protocols.md 2.2: it does not remember its round; the cluster id says which promise it was."""
+    """A formed peer does not keep its round number, so the cluster id identifies its promise."""
     seen = {"n2": _formed("n2", replace(PROMISE, round_number=0)), "n3": _prepared("n3")}
     assert rules.may_form(_prepared("n1"), seen)
     assert not rules.may_form(_prepared("n1"), {"n2": _prepared("n2")})
@@ -165,13 +165,13 @@ def test_a_formed_peer_counts_as_one_that_promised() -> None:
     assert not rules.may_form(_prepared("n1"), seen | {"n3": _prepared("n3", other)})
 
 
-# --- what is brought --------------------------------------------------------------------------------------
+# --- configuration and record ---------------------------------------------------------------------
 def _reports() -> dict[str, Report]:
     return {name: _report(_empty(name)) for name in NAMES}
 
 
 def test_the_record_names_everybody_and_makes_keys_once() -> None:
-    """Design 4: root keys are generated once, by the node that proposes."""
+    """The proposer generates the root keys once."""
     record = make_record(FOUNDER, _reports(), ids=ManualIds(), created_ms=5)
     assert member_nodes(record) == NODES
     assert [member.address for member in record.members] == [str(seed.address) for seed in SEEDS]
@@ -182,7 +182,7 @@ def test_the_record_names_everybody_and_makes_keys_once() -> None:
 
 
 def test_given_keys_are_used_and_others_not_agreed_to() -> None:
-    """Design 4: root keys of the environment are the cluster's, or the node does not take part."""
+    """A node with configured root keys takes part only in a cluster with those keys."""
     given = replace(FOUNDER, root_access_key="root", root_secret_key="given-secret")
     record = make_record(given, _reports(), ids=ManualIds(), created_ms=5)
     assert (record.root_access_key, record.root_secret_key) == ("root", "given-secret")
@@ -204,7 +204,7 @@ def test_given_keys_are_used_and_others_not_agreed_to() -> None:
     ids=["absent", "seeds", "root keys", "formed", "empty", "prepared"],
 )
 def test_what_blocks_is_told(report: Report | None, expected: str | None) -> None:
-    """Task of the formation: what blocks names the peer, its address and the reason."""
+    """An obstacle names the peer, its address and the reason."""
     told = objection(FOUNDER, "n2", report, "not reachable")
     if expected is None:
         assert told is None
@@ -220,7 +220,7 @@ def test_what_blocks_is_told(report: Report | None, expected: str | None) -> Non
     ids=["not named", "a name twice", "an address twice"],
 )
 def test_a_wrong_seed_list_is_refused(seeds: tuple[Seed, ...]) -> None:
-    """Issue, bad input: one line that says what is wrong."""
+    """The error is one line that names the problem."""
     with pytest.raises(StartRefused):
         check_seeds(replace(FOUNDER, seeds=seeds))
 
@@ -252,12 +252,12 @@ OTHER = Promise(round_number=0, cluster_id=b"d" * 16, nodes=tuple(_node(n, 9) fo
 def test_who_joins_a_formed_cluster(
     own: Stand, formed: Promise, seen: dict[str, Stand], expected: bool
 ) -> None:
-    """P10, P16: an empty node joins; a prepared one only when its promise can bind nobody any more."""
+    """P10, P16: an empty node joins, and a prepared one only once its promise cannot be kept."""
     assert rules.may_join(own, formed, seen) is expected
 
 
 def test_what_does_not_fit_the_cluster_is_refused() -> None:
-    """Design 4: root keys or a region that differ from the cluster's are a start error that says what to do."""
+    """Root keys or a region that differ from the cluster's fail the start with a remedy."""
     reports = {name: _report(_empty(name)) for name in NAMES}
     record = make_record(FOUNDER, reports, ids=ManualIds(), created_ms=1)
     assert misfit(FOUNDER, record) is None

@@ -1,11 +1,11 @@
-"""Explicit-state search over the rules of formation: every interleaving of three nodes (protocols.md 2).
+"""An exhaustive search of the formation rules over every interleaving of three nodes.
 
-What a node says is a set that only grows: it may arrive at any later moment, in any order, again, or never,
-so that stale reports are always possible. One thing limits it, and the transport guarantees that: there is
-one connection per name, both sides have it or none, it starts with a report of the present state, and what
-a replaced one still delivers is dropped. So two incarnations first ``meet``, and hear only each other from
-then on. A crash keeps what is durable, and everything is durable before it is told, so a crash is a message
-that is not sent yet. One disk may be wiped at any moment.
+The messages of a node form a growing set. Each may arrive at any later time, in any order,
+repeatedly or never, so stale reports are always possible. The transport imposes one limit: there is
+one connection per name, it starts with a report of the current state, and data from a replaced
+connection is dropped. Two incarnations therefore first ``meet`` and then hear only each other.
+State is durable before it is reported, so a crash is equivalent to a delayed message. One disk may
+be wiped at any time.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ NAMES = ("n1", "n2", "n3")
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """``met``: for each node, whom of the others it is connected to.
+    """One state of the model.
 
-    ``reports``: what was said, with the ``met`` of the speaker, which tells to whom. ``committed``: clusters in
-    which two formed members, a majority, have acknowledged a write.
+    ``met`` has the peers that each node is connected to. ``reports`` has the messages, each with
+    the sender's ``met`` to identify the recipients. ``committed`` has the clusters in which a
+    quorum of two formed members has acknowledged a write.
     """
 
     stands: tuple[Stand, ...]
@@ -62,7 +63,7 @@ def _become(world: World, index: int, stand: Stand) -> World:
 
 
 def _heard(world: World, index: int, at: int) -> list[Stand]:
-    """What this node may believe of the other: any report of the incarnation it met, said to its own."""
+    """Return the reports that this node may have received from the incarnation that it met."""
     own = world.stands[index].node
     return [
         stand
@@ -89,7 +90,7 @@ def _steps(world: World) -> Iterator[tuple[str, World]]:
             yield from _steps_of(world, index, own, seen)
         for at in range(len(NAMES)):
             for other in _heard(world, index, at) if at != index else ():
-                # A formed node tells the list by which it formed to whoever is not formed.
+                # A formed node sends its founding member list to unformed peers.
                 promise = other.promise
                 if other.phase is not Phase.FORMED or promise is None:
                     continue
@@ -155,7 +156,7 @@ def _commits(world: World) -> Iterator[tuple[str, World]]:
 
 @dataclass
 class Search:
-    """Breadth first; ``parents`` gives the way to each world."""
+    """A breadth-first search. ``parents`` records the path to each state."""
 
     parents: dict[World, tuple[World, str] | None]
     successors: dict[World, list[World]]
@@ -171,7 +172,7 @@ class Search:
 
 
 def explore(wipes: int, proposals: int = 3, states_max: int = 400_000) -> tuple[Search, str | None]:
-    """All worlds that can be reached, and the first violation with the way to it."""
+    """Explore all reachable states, and return the first violation with its path."""
     start = _start(wipes, proposals)
     search = Search({start: None}, {})
     queue = [start]
@@ -204,7 +205,7 @@ def _violation(world: World) -> str | None:
 
 
 def _blocked(search: Search) -> str | None:
-    """A world from which, with no more wipes, no cluster can ever commit."""
+    """Find a state from which no cluster can ever commit, even without further wipes."""
     before: dict[World, list[World]] = {}
     for world, following in search.successors.items():
         for after in following:
@@ -224,14 +225,14 @@ def _blocked(search: Search) -> str | None:
 
 
 def test_no_second_cluster_and_no_block_with_one_wipe() -> None:
-    """protocols.md 2, model E: with one wiped disk at any moment, one cluster forms, and always can."""
+    """With one wipe at any time, at most one cluster forms, and forming always remains possible."""
     search, violation = explore(wipes=1)
     assert violation is None
     assert len(search.parents) > 1000
 
 
 def test_no_block_without_faults() -> None:
-    """protocols.md 2.2: without faults one cluster forms, whatever the order of messages."""
+    """Without faults, one cluster forms in every order of messages."""
     _, violation = explore(wipes=0)
     assert violation is None
 
@@ -239,7 +240,7 @@ def test_no_block_without_faults() -> None:
 def test_the_search_notices_who_adopts_only_its_own_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """protocols.md 2.4: a node that moved to a round that cannot form any more has to adopt the older one."""
+    """A node that moved to a round which can no longer form must adopt the older cluster."""
     monkeypatch.setattr(
         rules,
         "may_adopt",
@@ -251,8 +252,8 @@ def test_the_search_notices_who_adopts_only_its_own_round(
 
 
 def test_the_search_notices_a_promise_that_is_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    """protocols.md 2.3: a node that leaves its round for no reason breaks the promise."""
-    monkeypatch.setattr(rules, "_names_one_that_is_gone", lambda *_: True)
+    """A node that leaves its round without cause breaks its promise."""
+    monkeypatch.setattr(rules, "names_lost_incarnation", lambda *_: True)
     _, violation = explore(wipes=1, proposals=2)
     assert violation is not None
 
@@ -260,21 +261,21 @@ def test_the_search_notices_a_promise_that_is_not_kept(monkeypatch: pytest.Monke
 def test_the_search_notices_a_promise_that_is_kept_for_ever(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """protocols.md 2.3, model D: without higher rounds a wipe in mid-formation blocks for ever."""
-    monkeypatch.setattr(rules, "_names_one_that_is_gone", lambda *_: False)
+    """Without higher rounds, a wipe during formation blocks it forever."""
+    monkeypatch.setattr(rules, "names_lost_incarnation", lambda *_: False)
     _, violation = explore(wipes=1)
     assert violation is not None
     assert "blocks" in violation
 
 
 def test_the_search_notices_forming_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """protocols.md 2.2: who forms without everybody's promise forms alone."""
-    monkeypatch.setattr(rules, "_has_promised", lambda stand, *_: stand is not None)
+    """A node that forms without every promise can end up alone in its cluster."""
+    monkeypatch.setattr(rules, "has_promised", lambda stand, *_: stand is not None)
     _, violation = explore(wipes=1)
     assert violation is not None
 
 
 def test_an_empty_node_never_adopts() -> None:
-    """protocols.md 2.4: an empty node that meets a formed one is wiped or new; it counts for nothing."""
+    """An empty node that meets a formed one is wiped or new, and is not a founding member."""
     promise = Promise(round_number=1, cluster_id=b"c" * 16, nodes=("n1@" + "0" * 16,))
     assert not rules.may_adopt(Stand(node="n1@" + "0" * 16, phase=Phase.EMPTY), promise)

@@ -1,4 +1,4 @@
-"""The identity of a data directory (protocols.md 1 and 2)."""
+"""The identity of a data directory (docs/internals/formation.md)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _load(disk: SimDisk) -> DataDirectory:
 
 
 def test_what_was_written_is_loaded() -> None:
-    """Guards: name, incarnation, boot number and formation survive a restart."""
+    """The name, incarnation, boot number and formation state survive a restart."""
     disk = _disk()
     assert DataDirectory.load(disk, "/n1", name="n1") is None
     made = _create(disk)
@@ -66,7 +66,7 @@ def test_what_was_written_is_loaded() -> None:
 
 
 def test_a_promise_is_kept_within_its_round_and_formed_is_never_left() -> None:
-    """Guards protocols.md 2.2 and 2.3."""
+    """Only a higher round replaces a promise, and nothing replaces the formed state."""
     made = _create(_disk())
     made.write_prepared(round_number=2, cluster_id=CLUSTER, record=b"a")
     with pytest.raises(AssertionError):
@@ -81,7 +81,7 @@ def test_a_promise_is_kept_within_its_round_and_formed_is_never_left() -> None:
 
 
 def test_a_name_is_checked_and_belongs_to_its_directory() -> None:
-    """Guards: one line says what to do, nothing is written."""
+    """The error is one line with a remedy, and nothing is written."""
     disk = _disk()
     for bad in ("", "N1", "a" * 33, "n@1", "n1\n"):
         with pytest.raises(StartRefused, match="node name"):
@@ -94,7 +94,7 @@ def test_a_name_is_checked_and_belongs_to_its_directory() -> None:
 
 
 def test_a_copied_directory_does_not_start(tmp_path: Path) -> None:
-    """Guards protocols.md 1.3: on a real disk, a copy with all metadata is noticed, a moved one is not."""
+    """On a real disk, a copy is detected even with all metadata, and a rename is accepted."""
     disk = SystemDisk()
     original = str(tmp_path / "a")
     os.mkdir(original)
@@ -108,7 +108,7 @@ def test_a_copied_directory_does_not_start(tmp_path: Path) -> None:
 
 
 def test_a_copy_put_back_in_place_does_not_start() -> None:
-    """Guards protocols.md 1.3: a restored backup under the old path is a rollback."""
+    """A backup that is restored to the original path is a rollback."""
     disk = _disk()
     _create(disk).write_formed(cluster_id=CLUSTER, record=b"r")
     disk.copy_tree("/n1", "/backup")
@@ -121,7 +121,7 @@ def test_a_copy_put_back_in_place_does_not_start() -> None:
 
 @pytest.mark.parametrize("part", PARTS)
 def test_a_wiped_part_is_noticed(part: str) -> None:
-    """Guards protocols.md 1.2: a part that is missing or of another incarnation means wiped."""
+    """A part that is missing or belongs to another incarnation means that the node was wiped."""
     disk = _disk()
     _create(disk).write_formed(cluster_id=CLUSTER, record=b"r")
     assert _load(disk).wiped_parts() == ()
@@ -139,11 +139,12 @@ def test_a_wiped_part_is_noticed(part: str) -> None:
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize("is_renewed", [False, True], ids=["new", "emptied before"])
 def test_what_is_put_into_a_waiting_node_is_not_deleted(part: str, is_renewed: bool) -> None:
-    """P16: it waits because nobody is there, so a part of the old disk that is moved here may be the last copy."""
+    """P16: a part of the old disk that is moved into a waiting node may be the last replica."""
     disk = _disk()
     _create(disk)
     if is_renewed:
-        disk.lose_file("/n1/blobs/incarnation")  # so they are put aside, too
+        # Without their mark, the blobs are quarantined too.
+        disk.lose_file("/n1/blobs/incarnation")
         DataDirectory.renew(disk, "/n1", name="n1", ids=_Other(), wall_ms=0, why="damage")
     write_file(disk, f"/n1/{part}", "incarnation", b"0123456789abcdef\n")
     write_file(disk, f"/n1/{part}", "last-copy", b"")
@@ -155,7 +156,7 @@ def test_what_is_put_into_a_waiting_node_is_not_deleted(part: str, is_renewed: b
 
 
 def test_every_write_is_durable_and_atomic() -> None:
-    """Guards protocols.md 1.3 and 2: boot number and formation never go back after a power cut."""
+    """The boot number and formation state never go back after a power loss."""
     disk = _disk()
     made = _create(disk)
     promised = [made.identity]
@@ -174,7 +175,7 @@ def test_every_write_is_durable_and_atomic() -> None:
 
 
 def test_first_start_cut_short_goes_on() -> None:
-    """Guards: a crash at any point of the first start leaves a directory that starts."""
+    """A crash at any point of the first start leaves a directory that can start."""
     disk = _disk()
     points: list[SimDisk] = []
     disk.on_change = lambda: points.append(disk.clone())
@@ -190,7 +191,7 @@ def test_first_start_cut_short_goes_on() -> None:
 
 
 def test_damage_is_refused_with_what_to_do() -> None:
-    """Guards: every bit of the identity file is checked; a lost one never starts over a journal."""
+    """Every bit of the identity file is checked, and a lost file never leads to a fresh start."""
     disk = _disk()
     _create(disk).write_formed(cluster_id=CLUSTER, record=b"r")
     for bit in range(0, 8 * len(disk.content("/n1/identity")), 3):
@@ -210,7 +211,7 @@ def test_damage_is_refused_with_what_to_do() -> None:
 
 
 def test_a_failed_sync_stops_and_a_full_disk_refuses() -> None:
-    """Guards design 11."""
+    """A failed sync stops the process, and a full disk refuses the start."""
     disk = _disk()
     made = _create(disk)
     disk.fail("create", 1, "enospc")
@@ -223,7 +224,7 @@ def test_a_failed_sync_stops_and_a_full_disk_refuses() -> None:
 
 
 def test_a_second_process_is_refused(tmp_path: Path) -> None:
-    """Guards: one process per data directory, told in one line."""
+    """Only one process may use a data directory, and the error is one line."""
     disk = SystemDisk()
     lock = lock_directory(disk, str(tmp_path))
 
@@ -236,14 +237,14 @@ def test_a_second_process_is_refused(tmp_path: Path) -> None:
 
 
 class _Other(ManualIds):
-    """Ids that differ from those of ``_create``."""
+    """An id source whose ids differ from those of ``_create``."""
 
     def random_bytes(self, count: int) -> bytes:
         return b"\xee" * count
 
 
 def test_no_older_release_starts_on_the_only_copy(tmp_path: Path) -> None:
-    """It would not know the mark, take part, and write the file again without it."""
+    """An older release would ignore the flag, join the cluster, and rewrite the file without it."""
     directory = DataDirectory.create(SystemDisk(), str(tmp_path), name="n1", ids=ManualIds())
     directory.write_knows_more()
 
@@ -254,7 +255,7 @@ def test_no_older_release_starts_on_the_only_copy(tmp_path: Path) -> None:
 
 
 def test_a_first_start_deletes_nobodys_files(tmp_path: Path) -> None:
-    """A mistyped `--data` may have a `catalog` of its own."""
+    """A mistyped `--data` directory may contain an unrelated `catalog`."""
     (tmp_path / "catalog").mkdir()
     (tmp_path / "catalog" / "prices.csv").touch()
 

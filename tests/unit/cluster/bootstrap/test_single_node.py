@@ -1,4 +1,4 @@
-"""A command line that names nobody else: begin a cluster, or wait for the one that grew from this node."""
+"""The safeguards for a node whose command line names no other node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ OWN = {"listen": "10.0.0.1:7000"}
 @pytest.mark.parametrize(
     ("flags", "environment", "listens_s"),
     [
-        ({}, {}, 0.0),  # it never let anybody in
+        ({}, {}, 0.0),  # Without a cluster key, the node never had peers.
         (OWN, KEY, 3.0),
         ({"seeds": "n1=10.0.0.1:7000"}, KEY, 3.0),
     ],
@@ -33,7 +33,8 @@ def test_who_may_have_had_company_listens_first(
         ({"seeds": "n1=10.0.0.1:7000"}, "n1 n2 n3", "--join 10.0.0.2:7000,10.0.0.3:7000 --listen"),
         ({"seeds": "n1=10.0.0.1:7000"}, "n1", ""),
         (OWN, "n1 n2", "--join 10.0.0.2:7000 --listen"),
-        ({}, "n1 n2", "--join 10.0.0.2:7000 --listen 10.0.0.1:7000"),  # not the default, loopback
+        # The suggestion uses the listed address instead of the loopback default.
+        ({}, "n1 n2", "--join 10.0.0.2:7000 --listen 10.0.0.1:7000"),
         ({"join": "10.0.0.2:7000", **OWN}, "n1 n2", ""),
         ({"seeds": "n1=10.0.0.1:7000,n2=10.0.0.2:7000"}, "n1 n2", ""),
     ],

@@ -1,0 +1,145 @@
+"""The open and pending connections of one node, with their sequence numbers and timeouts."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.limits import PEER_PING_S
+from sos.net.connection_limits import giving_way, places
+from sos.raft.api import NodeId
+from sos.raft.transport.connection import Connection, Ended, Stage
+from sos.raft.transport.frames import CHANNEL_PING
+from sos.raft.transport.handshake import Claim
+from sos.raft.transport.identity_rules import LiveLink
+from sos.raft.transport.interface import TransportSettings
+
+SWEEP_S: Final = PEER_PING_S / 2
+# Unauthenticated connections may use one eighth of the process's file descriptors, because saving
+# a vote needs a descriptor too.
+_UNAUTHENTICATED_SHARE: Final = 8
+
+
+def _host_of(connection: Connection) -> str:
+    return connection.remote.rpartition(":")[0]
+
+
+class ConnectionTable:
+    """Keeps at most one open connection per peer name, and bounds the pending handshakes.
+
+    Closing a connection calls back into its ``ConnectionOwner``, which removes it from this table.
+    """
+
+    def __init__(self, settings: TransportSettings) -> None:
+        self.links: dict[NodeId, Connection] = {}  # The open connections.
+        self.pending: dict[Connection, None] = {}  # The handshakes in progress, oldest first.
+        self._settings = settings
+        # The pending connections on which this node has sent its claim, by peer name.
+        self._accepted: dict[str, Connection] = {}
+        self._dialed: dict[str, Connection] = {}
+        self._numbers: dict[str, int] = {}  # The highest connection number for each name.
+
+    def link_to(self, name: str) -> Connection | None:
+        """Return the open connection to any incarnation of ``name``."""
+        for peer, link in self.links.items():
+            if peer.partition("@")[0] == name:
+                return link
+        return None
+
+    def is_connected(self, name: str) -> bool:
+        """Whether a connection to ``name`` is open, or an incoming one is about to open."""
+        return name in self._accepted or self.link_to(name) is not None
+
+    def dial_to(self, name: str) -> Connection | None:
+        """Return the outgoing handshake with ``name`` in which this node has sent its claim."""
+        return self._dialed.get(name)
+
+    def live_links(self, now: float) -> list[LiveLink]:
+        """Describe the open connections for the identity rules."""
+        return [
+            LiveLink(
+                node=link.peer.node,
+                boot=link.peer.boot,
+                session=link.peer.session,
+                connection=link.number,
+                is_silent=now - link.heard_at > self._settings.dead_s,
+            )
+            for link in self.links.values()
+            if link.peer is not None
+        ]
+
+    def register_claim(self, connection: Connection) -> int | None:
+        """Record that this node is sending its claim, and return the connection's number.
+
+        Returns None for an outgoing connection to a peer that is already connected.
+        """
+        number, wanted = connection.number, connection.wanted
+        if wanted is not None:
+            if self.is_connected(wanted):
+                return None
+            number = self._numbers[wanted] = self._numbers.get(wanted, 0) + 1
+            self._dialed[wanted] = connection
+        elif connection.peer is not None:
+            older = self._accepted.get(connection.peer.name)
+            if older is not None:
+                older.close(Ended("replaced by a newer connection"))
+            self._accepted[connection.peer.name] = connection
+        return number
+
+    def raise_number(self, name: str, number: int) -> None:
+        """Make the next attempt to dial ``name`` use a number above ``number``."""
+        self._numbers[name] = max(self._numbers.get(name, 0), number)
+
+    def add_link(self, connection: Connection, claim: Claim) -> None:
+        """Record an opened connection, closing any other to a node of the same name."""
+        self.remove_pending(connection)
+        for peer, link in tuple(self.links.items()):
+            if peer == claim.node or peer.partition("@")[0] == claim.name:
+                link.close(Ended("replaced by a newer connection"))
+        self.links[claim.node] = connection
+        self.raise_number(claim.name, connection.number)
+
+    def remove_pending(self, connection: Connection) -> str | None:
+        """Remove a handshake that has ended.
+
+        Returns the peer's name if ``is_connected`` counted the connection but it never opened.
+        """
+        self.pending.pop(connection, None)
+        if connection.wanted is not None:
+            if self._dialed.get(connection.wanted) is connection:
+                del self._dialed[connection.wanted]
+        elif connection.peer is not None and self._accepted.get(connection.peer.name) is connection:
+            del self._accepted[connection.peer.name]
+            if not connection.was_opened:
+                return connection.peer.name
+        return None
+
+    def close_all(self, ended: Ended) -> None:
+        """Close the open and the pending connections."""
+        for connection in (*self.links.values(), *self.pending):
+            connection.close(ended)
+
+    def evict_unauthenticated(self) -> None:
+        """Close unauthenticated incoming connections until there is a slot for one more."""
+        accepted = [one for one in self.pending if one.wanted is None and one.peer is None]
+        most = places(self._settings.unauthenticated_max, share=_UNAUTHENTICATED_SHARE) - 1
+        for connection in giving_way(accepted, _host_of, most=most):
+            connection.close(Ended("too many connections without a proof of the cluster key"))
+
+    def sweep(self, now: float, *, was_stalled: bool) -> None:
+        """Send pings, and close silent connections and handshakes that have timed out."""
+        for connection in tuple(self.links.values()):
+            if was_stalled:
+                # This process has not yet read what its peers sent during the stall.
+                connection.stalled_at = now
+            elif now - max(connection.heard_at, connection.stalled_at) > self._settings.dead_s:
+                connection.close(Ended(f"silent for {self._settings.dead_s:g} s"))
+                continue
+            if now - connection.sent_at > self._settings.ping_s - SWEEP_S:
+                connection.send(CHANNEL_PING, b"")
+            connection.shrink()
+        for connection in tuple(self.pending):
+            age_s = now - connection.created_at
+            if age_s > self._settings.unauthenticated_s_max or (
+                connection.stage is Stage.ACCEPTANCE and age_s > self._settings.dead_s
+            ):
+                connection.close(Ended("the handshake did not end in time"))

@@ -1,0 +1,128 @@
+"""The rules for accepting a peer that has proved the cluster key. Pure.
+
+docs/internals/formation.md (Handshake rules) explains them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import field
+from typing import Final
+
+from sos.base.limits import CLOCK_SKEW_S_MAX
+from sos.base.values import value
+from sos.raft import epochs
+from sos.raft.api import NodeId
+from sos.raft.transport.handshake import Claim, LocalIdentity, Refusal, RefusalCode
+
+# These refusals carry the later of the two epochs as their detail.
+_EPOCH_CODES: Final = frozenset({RefusalCode.OLD_EPOCH, RefusalCode.NEW_EPOCH})
+
+
+@value()
+class LiveLink:
+    """The facts about an open connection that ``judge`` needs."""
+
+    node: NodeId
+    boot: int
+    session: bytes
+    connection: int
+    is_silent: bool = False  # Whether it has been silent for longer than the dead-peer timeout.
+
+
+@value()
+class KnownPeers:
+    """What this node knows about its peers when it checks a claim."""
+
+    members: Collection[NodeId] = ()
+    removed: Collection[NodeId] = ()
+    # The highest boot number seen from each peer.
+    boots: Mapping[NodeId, int] = field(default_factory=dict)
+    live: Collection[LiveLink] = ()
+
+
+def skew_ms(claim: Claim, wall_ms: int) -> int:
+    """Return how far the peer's clock is ahead of the local one, ignoring the transit time."""
+    return claim.wall_ms - wall_ms
+
+
+def judge(
+    local: LocalIdentity,
+    session: bytes,
+    claim: Claim,
+    *,
+    wanted: str | None,
+    wall_ms: int,
+    known: KnownPeers,
+) -> Refusal | None:
+    """Return the reason to refuse a peer that has proved the key and sent ``claim``, or None.
+
+    ``wanted`` is the dialed name or ``ANY_NAME``, and None on the accepting side. An unknown
+    incarnation is accepted, because a wiped node could otherwise never rejoin. Clock skew is a
+    reason only while one of the two nodes is unformed.
+    """
+    code = _check_identity(local, session, claim, wanted) or _check_cluster(
+        local, claim, wall_ms, known
+    )
+    if code is not None:
+        return Refusal(
+            code=code, detail=max(local.epoch, claim.epoch) if code in _EPOCH_CODES else 0
+        )
+    return _check_live_links(claim, known)
+
+
+def _check_identity(
+    local: LocalIdentity, session: bytes, claim: Claim, wanted: str | None
+) -> RefusalCode | None:
+    if claim.node == local.node:
+        return RefusalCode.SELF if claim.session == session else RefusalCode.DUPLICATE_IDENTITY
+    if claim.name == local.name:
+        return RefusalCode.SAME_NAME
+    if (wanted and claim.name != wanted) or claim.wanted not in ("", local.name):
+        return RefusalCode.OTHER_NAME
+    return None
+
+
+def _check_cluster(
+    local: LocalIdentity, claim: Claim, wall_ms: int, known: KnownPeers
+) -> RefusalCode | None:
+    if local.cluster_id is None or claim.cluster_id is None:
+        if abs(skew_ms(claim, wall_ms)) > CLOCK_SKEW_S_MAX * 1000:
+            return RefusalCode.CLOCK_SKEW
+    elif claim.cluster_id != local.cluster_id:
+        return RefusalCode.OTHER_CLUSTER
+    elif claim.epoch != local.epoch:
+        return _check_epoch(local.epoch, claim, known)
+    if claim.node in known.removed:
+        return RefusalCode.REMOVED
+    if claim.boot < known.boots.get(claim.node, 0):
+        return RefusalCode.OLD_BOOT
+    return None
+
+
+def _check_epoch(own: int, claim: Claim, known: KnownPeers) -> RefusalCode:
+    count, own_count = epochs.count_of(claim.epoch), epochs.count_of(own)
+    if count < own_count:
+        return RefusalCode.OLD_EPOCH
+    if epochs.leaves_behind(claim.epoch, claim.node, own=own, members=known.members):
+        return RefusalCode.NEW_EPOCH
+    is_removed = count > own_count and claim.node in known.removed
+    return RefusalCode.REMOVED if is_removed else RefusalCode.OTHER_EPOCH
+
+
+def _check_live_links(claim: Claim, known: KnownPeers) -> Refusal | None:
+    for link in known.live:
+        if link.node == claim.node:
+            if link.session == claim.session:
+                if claim.connection <= link.connection:
+                    return Refusal(code=RefusalCode.STALE_CONNECTION, detail=link.connection)
+            # A process with a later boot number may be a disk image of the node that is still
+            # running.
+            elif link.boot == claim.boot or not link.is_silent:
+                return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
+        elif link.node.partition("@")[0] == claim.name and (
+            # A member may take its name over from a non-member, but not the reverse.
+            claim.node not in known.members or link.node in known.members
+        ):
+            return Refusal(code=RefusalCode.NAME_TAKEN)
+    return None
