@@ -42,7 +42,7 @@ class _Operation:
         "deadline",
         "first_index",
         "future",
-        "is_flying",
+        "is_in_flight",
         "leaderless_deadline",
         "request_id",
         "was_unknown",

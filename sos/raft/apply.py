@@ -53,7 +53,7 @@ class Applier:
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
     ) -> None:
-        """``flush_results``, ``has_space`` and ``is_slow_to_apply`` come from the ``RaftListener``."""
+        """``RaftListener`` documents the last three callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine

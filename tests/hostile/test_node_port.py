@@ -228,7 +228,7 @@ def test_half_a_handshake_is_closed_in_time() -> None:
     uvloop.run(scenario())
 
 
-def test_a_wrong_key_learns_nothing_but_that() -> None:
+def test_a_client_with_a_wrong_key_learns_only_the_mismatch() -> None:
     """P20: a client without the cluster key learns neither the name, the cluster nor the
     members.
     """
@@ -380,7 +380,7 @@ class _FormationStub:
         formation_messages.decode(payload)
 
 
-def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
+def test_idle_sockets_use_little_memory_and_block_no_peer() -> None:
     """With 200 idle sockets a real peer still connects, and memory and descriptors are released."""
 
     async def scenario() -> None:
@@ -417,7 +417,7 @@ def test_many_idle_sockets_hold_little_and_lock_nobody_out() -> None:
     uvloop.run(scenario())
 
 
-def test_a_flood_from_one_host_does_not_push_out_a_peer_in_its_handshake() -> None:
+def test_a_flood_from_one_host_does_not_evict_a_peers_handshake() -> None:
     """Evicting the oldest connection would always hit the real peer during a steady flood."""
 
     async def scenario() -> None:

@@ -205,7 +205,7 @@ def test_a_cluster_of_one_forms_at_once_and_stays(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_node_that_joins_never_founds(tmp_path: Path) -> None:
+def test_a_joining_node_never_forms_a_cluster(tmp_path: Path) -> None:
     """With only `--join`, a node reports what it waits for and adopts the cluster that answers."""
 
     async def scenario() -> None:
@@ -236,7 +236,7 @@ def test_a_node_that_joins_never_founds(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_nothing_forms_until_all_are_there(tmp_path: Path) -> None:
+def test_formation_waits_for_every_seed(tmp_path: Path) -> None:
     """Two of three nodes wait, promise nothing, and name the missing node."""
 
     async def scenario() -> None:
@@ -257,7 +257,7 @@ def test_nothing_forms_until_all_are_there(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_formed_cluster_comes_back_whole_and_with_one_node_missing(tmp_path: Path) -> None:
+def test_a_formed_cluster_restarts_even_with_one_node_missing(tmp_path: Path) -> None:
     """The formed state is final, so a restart needs no agreement from peers."""
 
     async def scenario() -> None:
@@ -357,9 +357,7 @@ def test_a_node_wiped_while_others_are_prepared_starts_a_higher_round(
     asyncio.run(scenario())
 
 
-def test_a_promise_that_was_asked_for_too_early_is_asked_for_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_declined_prepare_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node declines until it learns that an incarnation is gone, so the proposer must retry."""
     heard = formation.Formation.on_message
     held: list[tuple[formation.Formation, str, bytes]] = []
@@ -399,7 +397,7 @@ def test_a_promise_that_was_asked_for_too_early_is_asked_for_again(
     asyncio.run(scenario())
 
 
-def test_a_wiped_member_takes_the_cluster_that_is_there(tmp_path: Path) -> None:
+def test_a_wiped_member_joins_the_existing_cluster(tmp_path: Path) -> None:
     """An empty node that meets a formed one joins its cluster without being a member yet."""
 
     async def scenario() -> None:
@@ -449,7 +447,7 @@ async def _formed_pair(members: list[Member]) -> None:
     )
 
 
-def test_another_seed_list_is_told_and_nothing_forms(tmp_path: Path) -> None:
+def test_a_seed_list_mismatch_is_reported_and_blocks_formation(tmp_path: Path) -> None:
     """All nodes need the same seed list, and a node with a different one is named."""
 
     async def scenario() -> None:
@@ -483,7 +481,7 @@ async def _refused(member: Member) -> str:
     return str(failure)
 
 
-def test_a_wrong_cluster_key_ends_the_start_of_the_odd_one_out(tmp_path: Path) -> None:
+def test_only_the_node_with_the_wrong_cluster_key_exits(tmp_path: Path) -> None:
     """The node with the wrong key exits with a one-line remedy, and the others wait for it."""
 
     async def scenario() -> None:
@@ -507,7 +505,7 @@ def test_a_wrong_cluster_key_ends_the_start_of_the_odd_one_out(tmp_path: Path) -
     asyncio.run(scenario())
 
 
-def test_a_clock_that_is_off_ends_the_start_of_the_odd_one_out(tmp_path: Path) -> None:
+def test_only_the_node_with_the_wrong_clock_exits(tmp_path: Path) -> None:
     """An unformed node exits if its clock is more than 15 minutes off."""
 
     async def scenario() -> None:
@@ -523,7 +521,7 @@ def test_a_clock_that_is_off_ends_the_start_of_the_odd_one_out(tmp_path: Path) -
     asyncio.run(scenario())
 
 
-def test_a_joiner_is_not_sent_to_follow_a_wrong_clock(tmp_path: Path) -> None:
+def test_a_joining_node_is_warned_that_either_clock_may_be_wrong(tmp_path: Path) -> None:
     """The member's clock may be the wrong one, and a second wrong clock could expire objects
     early.
     """
@@ -545,7 +543,7 @@ def test_a_joiner_is_not_sent_to_follow_a_wrong_clock(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_root_keys_travel_and_those_that_differ_are_refused(tmp_path: Path) -> None:
+def test_root_keys_are_shared_and_a_mismatch_is_refused(tmp_path: Path) -> None:
     """Configured root keys become the cluster's, and a mismatch fails the start."""
 
     async def scenario() -> None:
@@ -565,7 +563,7 @@ def test_root_keys_travel_and_those_that_differ_are_refused(tmp_path: Path) -> N
     asyncio.run(scenario())
 
 
-def test_keys_that_the_proposer_lacks_are_asked_for(tmp_path: Path) -> None:
+def test_formation_waits_if_the_proposer_lacks_the_root_keys(tmp_path: Path) -> None:
     """Generated keys must not replace the keys that were configured on one node."""
 
     async def scenario() -> None:
@@ -605,7 +603,7 @@ def test_two_nodes_with_one_name_do_not_form(
     asyncio.run(scenario())
 
 
-def test_a_node_under_the_name_of_another_is_the_one_that_ends(
+def test_the_node_that_duplicates_a_name_exits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The third machine was started as n2. It exits, and the real n2 waits for n3."""
@@ -653,7 +651,7 @@ def test_the_first_node_of_a_cluster_that_grew_joins_it_without_its_disk(tmp_pat
     asyncio.run(scenario())
 
 
-def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for_it(
+def test_the_first_node_forms_no_cluster_while_refused_members_dial_it(
     tmp_path: Path,
 ) -> None:
     """P1: otherwise a new machine whose clock is not set yet would serve an empty store."""
@@ -678,7 +676,7 @@ def test_the_first_node_begins_no_cluster_while_members_that_it_refuses_look_for
     asyncio.run(scenario())
 
 
-def test_empty_nodes_never_form_a_cluster_beside_one_that_is_there(tmp_path: Path) -> None:
+def test_empty_nodes_never_form_a_second_cluster(tmp_path: Path) -> None:
     """An empty node that meets an existing cluster joins it and never forms another."""
 
     async def scenario() -> None:

@@ -108,7 +108,7 @@ def _run(directory: Path, test: Callable[[Script, CoreLink], Awaitable[None]]) -
     asyncio.run(body())
 
 
-def test_a_deep_data_directory_is_no_obstacle(tmp_path: Path) -> None:
+def test_the_link_works_with_a_long_data_path(tmp_path: Path) -> None:
     """The link socket works for a data path of any length, although AF_UNIX allows 107 bytes."""
     deep = tmp_path / ("d" * 120) / ("e" * 120)
     deep.mkdir(parents=True)
@@ -120,7 +120,7 @@ def test_a_deep_data_directory_is_no_obstacle(tmp_path: Path) -> None:
     _run(deep, test)
 
 
-def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
+def test_an_idle_gateway_sends_heartbeats(tmp_path: Path) -> None:
     """Without heartbeats, the core would consider the gateway hung and kill it."""
 
     async def test(script: Script, link: CoreLink) -> None:
@@ -130,7 +130,7 @@ def test_an_idle_gateway_gives_signs_of_life(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
-def test_operations_of_one_turn_share_a_frame(tmp_path: Path) -> None:
+def test_operations_of_one_loop_iteration_share_a_frame(tmp_path: Path) -> None:
     """Many callers share one frame, and each gets its own answer."""
 
     async def test(script: Script, link: CoreLink) -> None:
@@ -148,7 +148,7 @@ def test_operations_of_one_turn_share_a_frame(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("half_frame", [False, True])
-def test_a_lost_answer_is_asked_for_again_under_the_same_request_id(
+def test_an_unanswered_proposal_is_resent_with_the_same_request_id(
     tmp_path: Path, half_frame: bool
 ) -> None:
     """P4: after a reset, partial frame or lost answer, the resend has the same id and first
@@ -251,7 +251,7 @@ def test_a_caller_during_a_round_waits_for_the_next(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
-def test_a_barrier_outlives_a_core(tmp_path: Path) -> None:
+def test_a_barrier_survives_a_core_restart(tmp_path: Path) -> None:
     """No read is answered without a barrier, and a restarted core's round serves earlier
     waiters.
     """
@@ -344,7 +344,7 @@ def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
-def test_each_report_of_holders_gets_its_own_answer(tmp_path: Path) -> None:
+def test_each_replica_report_gets_its_own_answer(tmp_path: Path) -> None:
     """The end of one report does not discard the answer to another."""
 
     async def test(script: Script, link: CoreLink) -> None:
@@ -400,7 +400,7 @@ class Porter:
     def on_gateway_lost(self, connection: Connection) -> None: ...
 
 
-def test_a_gateway_whose_process_id_cannot_be_had_connects_again(
+def test_a_gateway_reconnects_if_its_pid_cannot_be_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the core left that connection open and unread, the node would never serve again."""

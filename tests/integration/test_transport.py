@@ -88,7 +88,7 @@ def test_both_dialing_at_once_ends_in_one_connection_that_both_know(run: Run) ->
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_whatever_breaks_old_bytes_never_follow_new_ones(seed: int) -> None:
+def test_frames_stay_in_order_across_resets(seed: int) -> None:
     """Under random resets on either side, frames stay in order and connections are restored."""
 
     async def scenario() -> None:
@@ -187,7 +187,7 @@ def test_a_later_start_of_a_peer_waits_until_the_earlier_one_is_gone(run: Run) -
     run(scenario())
 
 
-def test_a_peer_put_back_to_an_older_state_is_refused_also_after_a_restart(run: Run) -> None:
+def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run) -> None:
     """A peer's highest boot number is durable before its connection is accepted."""
 
     async def scenario() -> None:
@@ -258,7 +258,7 @@ def _refused(node: Node, code: RefusalCode) -> bool:
     ],
     ids=["cluster", "key", "name", "identity"],
 )
-def test_refusals_are_told_on_both_sides(changes: dict[str, object], code: RefusalCode) -> None:
+def test_refusals_are_reported_on_both_sides(changes: dict[str, object], code: RefusalCode) -> None:
     """Both sides report a refusal clearly."""
 
     async def scenario() -> None:
@@ -367,7 +367,7 @@ def test_a_node_that_knows_no_members_is_told_how_to_keep_its_blobs(dials: str) 
     asyncio.run(scenario())
 
 
-def test_a_release_that_does_not_tell_its_epoch_leaves_nobody_behind(
+def test_a_refusal_without_an_epoch_does_not_fence_the_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Such a release sends the same refusal to a node that was recovered with a different list."""
@@ -404,7 +404,7 @@ def test_a_wrong_address_is_noticed() -> None:
     asyncio.run(scenario())
 
 
-def test_an_address_to_join_takes_whoever_answers(run: Run) -> None:
+def test_a_join_address_accepts_any_node_name(run: Run) -> None:
     """A `--join` address has no name. It is dialed while no member is connected, and failures
     show.
     """
@@ -432,7 +432,7 @@ def test_an_address_to_join_takes_whoever_answers(run: Run) -> None:
     run(scenario())
 
 
-def test_a_node_that_belongs_to_nothing_is_no_end_of_joining() -> None:
+def test_joining_continues_after_reaching_an_unformed_node() -> None:
     """If one address leads to an unformed node, the other is dialed until a member answers."""
 
     async def scenario() -> None:
@@ -454,7 +454,7 @@ def test_a_node_that_belongs_to_nothing_is_no_end_of_joining() -> None:
 
 
 @pytest.mark.parametrize("cluster_id", [None, CLUSTER], ids=["empty", "formed"])
-def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
+def test_two_joining_nodes_share_one_connection_and_keep_dialing(
     cluster_id: bytes | None,
 ) -> None:
     """Neither node is a member, and the member that both of them name starts last."""
@@ -486,7 +486,7 @@ def test_two_that_join_each_other_keep_one_connection_and_go_on_looking(
     asyncio.run(scenario())
 
 
-def test_a_removed_incarnation_is_shut_out_and_an_unknown_one_is_not() -> None:
+def test_a_removed_incarnation_is_refused_and_an_unknown_one_is_not() -> None:
     """Only an incarnation that a committed list removed is refused."""
 
     async def scenario() -> None:
@@ -504,7 +504,7 @@ def test_a_removed_incarnation_is_shut_out_and_an_unknown_one_is_not() -> None:
     asyncio.run(scenario())
 
 
-def test_a_name_that_is_dialed_anew_has_none_of_the_troubles_of_its_last_bearer() -> None:
+def test_a_reused_name_starts_without_the_old_nodes_errors() -> None:
     """Otherwise `sos member add` would report a new n2 as the removed one and advise stopping
     it.
     """
@@ -525,7 +525,7 @@ def test_a_name_that_is_dialed_anew_has_none_of_the_troubles_of_its_last_bearer(
     asyncio.run(scenario())
 
 
-def test_what_a_removed_incarnation_says_counts_for_nothing() -> None:
+def test_a_refusal_from_a_removed_incarnation_is_ignored() -> None:
     """A removed node that was recovered says that its old cluster is behind. That must be
     ignored.
     """
@@ -584,7 +584,7 @@ def test_a_silent_peer_is_dropped_and_an_idle_one_is_not(run: Run) -> None:
     run(scenario())
 
 
-def test_a_peer_that_does_not_read_bounds_what_waits_for_it(run: Run) -> None:
+def test_the_queue_to_a_peer_that_does_not_read_is_bounded(run: Run) -> None:
     """P18: the queue to a peer is bounded in bytes, and a frame that does not fit is refused."""
 
     async def scenario() -> None:
@@ -752,7 +752,7 @@ def test_an_address_that_came_too_late_serves_the_next_attempt(
     asyncio.run(scenario())
 
 
-def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dialing_resumes_when_threads_are_available(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process limit or a memory shortage is temporary."""
 
     def refuse(_: object) -> None:
@@ -772,7 +772,7 @@ def test_a_name_is_dialed_again_once_threads_can_be_had(monkeypatch: pytest.Monk
     asyncio.run(scenario())
 
 
-def test_what_cannot_be_reached_is_told() -> None:
+def test_an_unreachable_peer_is_reported() -> None:
     """The status names the peer, its address and the reason."""
 
     async def scenario() -> None:
@@ -799,11 +799,11 @@ def test_what_cannot_be_reached_is_told() -> None:
 def test_the_key_is_not_in_any_repr() -> None:
     """P21: secrets do not reach logs by accident."""
     node = make_node("n1")
-    assert KEY.decode() not in repr(vars(node.transport)["identity"])
+    assert KEY.decode() not in repr(node.transport.identity)
     node.listener.close()
 
 
-def test_a_peer_that_resets_before_the_hello_closes_nobodys_file(
+def test_a_reset_before_the_hello_closes_no_other_descriptor(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1: a second close of a descriptor hits another file, which may be the journal."""

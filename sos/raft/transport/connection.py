@@ -1,8 +1,8 @@
 """One TCP connection between two nodes: a handshake followed by authenticated frames.
 
 During the handshake, the connection reads exactly the bytes of the next fixed-size message, so an
-unauthenticated socket holds less than 1 KiB. The connection's ``ConnectionOwner`` decides which peers
-to accept and which of several connections to keep.
+unauthenticated socket holds less than 1 KiB. The ``ConnectionOwner`` decides which peers to accept
+and which of several connections to keep.
 """
 
 from __future__ import annotations

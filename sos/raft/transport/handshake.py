@@ -87,22 +87,30 @@ class RefusalCode(Enum):
 HARMLESS: Final = frozenset({RefusalCode.STALE_CONNECTION, RefusalCode.CROSSING_CONNECTION})
 
 _TEXTS: Final[Mapping[RefusalCode, str]] = {
-    RefusalCode.NO_KNOWN_REASON: "it refuses for a reason that only a newer sos knows: check its log",
+    RefusalCode.NO_KNOWN_REASON: (
+        "it refuses for a reason that only a newer sos knows: check its log"
+    ),
     RefusalCode.OTHER_KEY: "its cluster key is different: give every node the same SOS_CLUSTER_KEY",
     RefusalCode.OTHER_VERSION: (
         "it speaks another version of the node protocol: run the same version of sos on every node"
     ),
-    RefusalCode.SELF: "the address leads back to this node: correct it in the seed list or the command",
+    RefusalCode.SELF: (
+        "the address leads back to this node: correct it in the seed list or the command"
+    ),
     RefusalCode.DUPLICATE_IDENTITY: (
         "two processes have the same identity because a data directory was copied: stop one of them"
     ),
-    RefusalCode.SAME_NAME: "it has the same name as this node: give each node of a cluster a unique name",
+    RefusalCode.SAME_NAME: (
+        "it has the same name as this node: give each node of a cluster a unique name"
+    ),
     RefusalCode.NAME_TAKEN: "two nodes carry this name: give each node of a cluster a unique name",
     RefusalCode.OTHER_NAME: (
         "another node answers at this address: correct the name or address in the seed list or "
         "the command"
     ),
-    RefusalCode.OTHER_CLUSTER: "it belongs to another cluster: a node joins only with an empty data directory",
+    RefusalCode.OTHER_CLUSTER: (
+        "it belongs to another cluster: a node joins only with an empty data directory"
+    ),
     RefusalCode.CLOCK_SKEW: "the clocks differ by more than 15 minutes: set them",
     RefusalCode.OLD_EPOCH: (
         "it stayed behind a `sos recover` of this cluster: if that command lists the node, run "
@@ -120,7 +128,9 @@ _TEXTS: Final[Mapping[RefusalCode, str]] = {
         "other side"
     ),
     RefusalCode.REMOVED: "a node answers there that was removed from the cluster: stop it",
-    RefusalCode.OLD_BOOT: "its disk was put back to an older state: it must rejoin as an empty member",
+    RefusalCode.OLD_BOOT: (
+        "its disk was put back to an older state: it must rejoin as an empty member"
+    ),
     RefusalCode.STALE_CONNECTION: "a newer connection is open",
     RefusalCode.CROSSING_CONNECTION: "both sides dialed at once",
     RefusalCode.NOT_A_NODE: "it does not speak the node protocol of sos",

@@ -13,6 +13,7 @@ from sos.raft.api import (
     Applied,
     LogEntry,
     ProposeOutcome,
+    RaftListener,
     RaftSettings,
     Refused,
 )
@@ -68,7 +69,7 @@ class BedSettings:
     )
 
 
-class Host:
+class Host(RaftListener):
     """One simulated machine with its disks, and its process while that is running."""
 
     def __init__(self, bed: Bed, name: str) -> None:
@@ -138,6 +139,7 @@ class Host:
                 links=self,
                 clock=self.clock,
                 ids=self.ids,
+                listener=self,
                 settings=settings.raft,
                 installed_at=self.machine.installed_at,
                 recovered=self.recovered,
@@ -148,13 +150,9 @@ class Host:
         except (StartRefused, FatalStop) as refused:
             self.bed.checker.fail("P1", f"{self.name} cannot start: {refused}")
             return
-        raft.room_bytes = lambda: _FULL_BYTES if self.is_full else 100 * _FULL_BYTES
-        raft.wake = self._wake
-        raft.wake_after = self._wake_after
-        raft.on_need_snapshot = self._need_snapshot
         self.raft = raft
         life = self.life
-        self.world.at(TICK_S, lambda: self._beat(life))
+        self.world.at(TICK_S, lambda: self._periodic_tick(life))
 
     def kill(self, *, power: bool = False) -> None:
         """Kill the process. With ``power``, unsynced data is also lost or torn."""
@@ -222,18 +220,21 @@ class Host:
         self._pump_soon(0.0)
 
     # --- scheduling -------------------------------------------------------------------------------
-    def _beat(self, life: int) -> None:
+    def _periodic_tick(self, life: int) -> None:
         if life == self.life and self.raft is not None:
-            self.world.at(TICK_S, lambda: self._beat(life))
+            self.world.at(TICK_S, lambda: self._periodic_tick(life))
             self._tick_due = True
             self._pump()
 
-    def _wake(self) -> None:
+    def free_bytes(self) -> int:
+        return _FULL_BYTES if self.is_full else 100 * _FULL_BYTES
+
+    def schedule_tick(self) -> None:
         self._tick_due = True
         self._pump_soon(self.world.process.uniform(0.00002, 0.0002))
 
-    def _wake_after(self, seconds: float) -> None:
-        self._later(seconds, self._wake)
+    def schedule_tick_after(self, seconds: float) -> None:
+        self._later(seconds, self.schedule_tick)
 
     def _pump_soon(self, delay_s: float) -> None:
         self._later(delay_s, self._pump)
@@ -361,7 +362,7 @@ class Host:
         self.run(RaftNode.tick)
 
     # --- snapshots --------------------------------------------------------------------------------
-    def _need_snapshot(self, leader: str, index: int) -> None:
+    def on_need_snapshot(self, leader: str, index: int) -> None:
         # None if the leader's last messages arrive after it was wiped.
         source = self.bed.hosts.get(leader)
         if self._fetching or source is None:

@@ -22,7 +22,7 @@ from sos.raft.follower import Follower, Fresh, Rejected, Verdict, judge_append
 from sos.raft.log.format import Vote
 from sos.raft.log.journal import FileJournal
 from sos.raft.log.vote import VoteFile
-from sos.raft.messages import Append, AppendReply
+from sos.raft.messages import Append, AppendReply, decode, encode
 from sos.raft.node import RaftNode
 from sos.raft.proposals import Proposals
 from sos.raft.read_index import ReadRounds
@@ -116,12 +116,16 @@ def _commit_unmatched(patch: pytest.MonkeyPatch) -> None:
 
 
 def _replies_of_any_term(patch: pytest.MonkeyPatch) -> None:
-    plain = RaftNode._on_append_reply
+    """Count an append reply from any term as one from the current term."""
+    plain = RaftNode.on_frame
 
-    def on_reply(self: Any, peer: str, reply: AppendReply) -> None:
-        plain(self, peer, AppendReply(self.term, reply.next_index, reply.reset, reply.success))
+    def on_frame(self: Any, peer: str, frame: bytes) -> None:
+        reply = decode(frame)
+        if isinstance(reply, AppendReply):
+            frame = encode(AppendReply(self.term, reply.next_index, reply.reset, reply.success))
+        plain(self, peer, frame)
 
-    patch.setattr(RaftNode, "_on_append_reply", on_reply)
+    patch.setattr(RaftNode, "on_frame", on_frame)
 
 
 def _votes_counted_twice(patch: pytest.MonkeyPatch) -> None:
@@ -171,13 +175,13 @@ def _install_over_log(patch: pytest.MonkeyPatch) -> None:
 
 def _install_before_term(patch: pytest.MonkeyPatch) -> None:
     """Install a snapshot from a newer term without updating the vote file."""
-    plain = RaftNode._adopt
+    plain = SosRaft.adopt_term
 
     def adopt(self: Any, peer: str, term: int) -> None:
-        if peer != self.self_id:
+        if peer != self.selfNode.id:
             plain(self, peer, term)
 
-    patch.setattr(RaftNode, "_adopt", adopt)
+    patch.setattr(SosRaft, "adopt_term", adopt)
 
 
 def _lost_leadership_is_definite(patch: pytest.MonkeyPatch) -> None:

@@ -112,7 +112,7 @@ def _applier(
     )
 
 
-def test_who_asked_first_waits_for_no_later_reader() -> None:
+def test_a_reader_does_not_wait_for_later_readers() -> None:
     """P8: under load, new readers arrive constantly, and each read has three seconds."""
     node = _Behind(last=1000)
     machine = MapMachine(MemberList(members=()))
@@ -131,7 +131,7 @@ def test_who_asked_first_waits_for_no_later_reader() -> None:
     assert node.applied > 2000
 
 
-def test_no_reader_finds_a_laborious_entry_waiting() -> None:
+def test_a_slow_entry_is_committed_at_once() -> None:
     """A slow entry is committed at once with its predecessors, and batching resumes after it."""
     node = _Behind(last=1)
     machine = MapMachine(MemberList(members=()))
@@ -148,7 +148,7 @@ def test_no_reader_finds_a_laborious_entry_waiting() -> None:
     assert shown == [1, 1, 4, 4, 4, 7]
 
 
-def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
+def test_a_tick_ends_in_time_however_long_its_entries_take() -> None:
     """P17: the same thread sends and answers heartbeats."""
     machine = _Slow(entry_s=0.1)
     clock, node = machine.clock, machine.backlog(10)
@@ -163,7 +163,7 @@ def test_a_turn_ends_in_time_however_long_its_entries_take() -> None:
     assert node.entries_read == 10, "what a turn leaves is not read for it"
 
 
-def test_a_turn_ends_in_time_also_if_its_entries_are_empty() -> None:
+def test_a_tick_ends_in_time_even_with_empty_entries() -> None:
     """Even a no-op from an election cleans up 256 abandoned uploads."""
     machine = _Slow(entry_s=0.04)
     node = _Behind(last=200)
@@ -176,7 +176,7 @@ def test_a_turn_ends_in_time_also_if_its_entries_are_empty() -> None:
 
 
 @pytest.mark.parametrize(("commit_s", "most"), [(0.001, 6), (0.04, 81)], ids=["ssd", "slow disk"])
-def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, most: int) -> None:
+def test_a_learner_commits_small_batches_and_still_catches_up(commit_s: float, most: int) -> None:
     """A 16 MiB commit would delay the syncs of clients on the same disk by about 30 ms."""
     machine = _Slow(entry_s=0.001, commit_s=commit_s)
     clock, node = machine.clock, machine.backlog(500)
@@ -191,7 +191,7 @@ def test_a_newcomer_commits_little_at_a_time_and_still_gets_on(commit_s: float, 
     assert clock.monotonic() - began_s < 1.7 * 500 * 0.001
 
 
-def test_a_turn_applies_no_more_bytes_than_it_may() -> None:
+def test_a_tick_respects_the_apply_byte_limit() -> None:
     """Free space is checked only once per tick."""
     machine = _Slow(entry_s=0.0)
     node = machine.backlog(300)

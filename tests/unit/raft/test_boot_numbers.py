@@ -36,7 +36,7 @@ def test_the_highest_number_survives_every_power_cut() -> None:
         assert PeerBoots.load(state, "/").highest == {PEER: 7, OTHER: 1}
 
 
-def test_a_cut_at_any_step_keeps_the_old_or_the_new() -> None:
+def test_a_power_cut_keeps_the_old_or_the_new_boot_numbers() -> None:
     """A torn file would lose the numbers of all peers."""
     disk = SimDisk()
     boots = PeerBoots.load(disk, "/")
@@ -52,7 +52,7 @@ def test_a_cut_at_any_step_keeps_the_old_or_the_new() -> None:
     assert {json.dumps(state) for state in found} == {json.dumps({PEER: n}) for n in (3, 4)}
 
 
-def test_damage_is_forgotten_and_the_node_starts() -> None:
+def test_a_corrupt_boot_number_file_is_ignored() -> None:
     """The file only helps to detect faults of other nodes, so its loss must not stop this one."""
     disk = SimDisk()
     PeerBoots.load(disk, "/").saw(PEER, 3)

@@ -15,7 +15,7 @@ from sos.raft.engine import PeerNode, SosRaft, check_library
 RAFT = Path(engine.__file__).parent
 
 
-def test_the_library_is_the_one_we_know() -> None:
+def test_the_installed_library_matches_the_pin() -> None:
     """The SHA-256 of ``syncobj.py`` matches, and every overridden name exists."""
     check_library()
 

@@ -118,7 +118,7 @@ def test_a_refusal_arrives_with_its_detail() -> None:
     assert dialer.open(acceptor.refusal(refusal)) == refusal
 
 
-def test_a_recorded_claim_is_worth_nothing_under_a_fresh_nonce() -> None:
+def test_a_replayed_claim_fails_under_a_fresh_nonce() -> None:
     """A third host cannot authenticate by replaying recorded traffic."""
     dialer, acceptor = _sides()
     recorded = dialer.claim(_claim())
@@ -371,7 +371,7 @@ def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
 
 @pytest.mark.parametrize("change", ["flip", "repeat", "skip", "swap", "other direction"])
 @pytest.mark.parametrize("version", [1, 2])
-def test_what_is_not_the_next_frame_ends_the_connection(change: str, version: int) -> None:
+def test_an_out_of_sequence_frame_closes_the_connection(change: str, version: int) -> None:
     """Modified, repeated, lost, reordered and reflected frames are refused."""
     dialer, acceptor = _session()
     writer = FrameWriter(dialer.send, version)
@@ -419,7 +419,7 @@ def test_frames_of_version_1_are_those_of_the_release_before() -> None:
     assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
 
 
-def test_frames_of_version_2_as_they_travel() -> None:
+def test_the_bytes_of_version_2_frames() -> None:
     """RFC 8439 2.8. The nonce includes the counter, because a repeated nonce reveals the MAC
     key.
     """

@@ -99,7 +99,7 @@ def test_behaves_as_the_librarys_own_journal() -> None:
         ours[-42]
 
 
-def test_has_all_that_the_library_may_call() -> None:
+def test_the_journal_has_every_method_that_the_library_calls() -> None:
     """PySyncObj has no type annotations, so nothing else would detect a missing method."""
     wanted = {name for name in vars(Journal) if callable(getattr(Journal, name))}
 
@@ -122,7 +122,7 @@ def test_an_empty_journal_has_no_entries() -> None:
     assert journal.read_entries(1, 10, 1000) == []
 
 
-def test_reopened_it_holds_what_was_synced(tmp_path: Path) -> None:
+def test_a_reopened_journal_has_the_synced_entries(tmp_path: Path) -> None:
     """P1 on a real disk: the log, term, vote and commit index survive a restart."""
     disk = SystemDisk()
 
@@ -180,7 +180,7 @@ def test_entries_larger_than_a_segment() -> None:
     assert open_small(disk)[:] == [entry(1), entry(2, size=5000), entry(3, size=5000), entry(4)]
 
 
-def test_wrong_order_is_a_bug_not_a_log() -> None:
+def test_out_of_order_entries_fail_an_assertion() -> None:
     """Consecutive indexes and non-decreasing terms are asserted before anything is written."""
     journal = open_small(make_disk())
     journal.add(*entry(5, 3))
@@ -269,7 +269,7 @@ def test_same_term_and_vote_are_not_written_again() -> None:
 
 
 # --- compaction -----------------------------------------------------------------------------------
-def test_only_whole_segments_go_and_enough_stays() -> None:
+def test_compaction_drops_whole_segments_and_keeps_the_minimum() -> None:
     """Compaction rewrites nothing, keeps ``kept_bytes_min``, and stops at the target."""
     disk = make_disk()
     journal = open_small(disk, kept_bytes_min=6000)
@@ -290,7 +290,7 @@ def test_only_whole_segments_go_and_enough_stays() -> None:
     assert open_small(disk)[:] == journal[:]
 
 
-def test_an_io_error_of_an_unlink_stops_and_leaves_the_rest_in_step() -> None:
+def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
     """P19: segments unlinked before the error stay gone, and the first index remains correct."""
     disk = make_disk()
     journal = open_small(disk)
@@ -467,7 +467,7 @@ def test_term_and_vote_of_one_request_need_no_free_space() -> None:
         assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (1, "n1@00")
 
 
-def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
+def test_a_spare_vote_file_is_created_when_space_returns() -> None:
     """A missing spare is created within a second of space becoming free."""
     disk = make_disk()
     journal = open_small(disk)
@@ -487,7 +487,7 @@ def test_a_spare_for_the_next_vote_comes_with_the_space() -> None:
         assert open_small(state).getCurrentTerm() == 2
 
 
-def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
+def test_a_memory_shortage_while_checking_a_spare_is_not_fatal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The spares are checked every second, so a brief memory shortage must not stop the node."""
@@ -503,7 +503,7 @@ def test_a_spare_that_there_is_no_memory_to_look_at_ends_nothing(
     journal.close()
 
 
-def test_a_spare_without_a_block_is_none() -> None:
+def test_an_empty_spare_vote_file_is_replaced() -> None:
     """A vote on a full disk leaves no empty spare, and one from an older release is replaced."""
     disk = make_disk()
     journal = open_small(disk)
@@ -541,7 +541,7 @@ def test_pages_of_a_failed_sync_are_not_trusted_after_a_restart() -> None:
             assert open_small(after)[:] == again[:]
 
 
-def test_what_a_torn_batch_left_never_comes_back() -> None:
+def test_entries_of_a_torn_batch_never_reappear() -> None:
     """No torn entry reappears behind an entry that is appended after recovery."""
     disk = make_disk()
     journal = open_small(disk, segment_bytes=8192)
@@ -571,7 +571,7 @@ def test_what_a_torn_batch_left_never_comes_back() -> None:
         assert open_small(state)[2:] in ([], [entry(3, 1, size=480)])
 
 
-def test_what_a_short_write_left_never_comes_back() -> None:
+def test_entries_of_a_short_write_never_reappear() -> None:
     """Entries that were half written before DiskFull never reappear behind later entries."""
     disk = make_disk()
     journal = open_small(disk, segment_bytes=8192)

@@ -64,7 +64,7 @@ MEMBERS = MemberList(
 
 
 @pytest.mark.parametrize("message", ALL, ids=lambda message: type(message).__name__)
-def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
+def test_raft_messages_round_trip(message: Message) -> None:
     """P10: a peer decodes exactly what was sent."""
     assert decode(encode(message)) == message
 
@@ -102,7 +102,7 @@ def test_a_message_comes_out_as_it_went_in(message: Message) -> None:
         b"\x00" * (FRAME_BYTES_MAX + 1),
     ],
 )
-def test_anything_else_is_refused(frame: bytes) -> None:
+def test_malformed_raft_frames_are_refused(frame: bytes) -> None:
     """P20: pickles, PySyncObj's own messages and malformed frames never reach the engine."""
     with pytest.raises(MessageRefused):
         decode(frame)

@@ -175,7 +175,7 @@ def _nobody(index: int | None) -> None:
     """A callback that is never called."""
 
 
-def test_a_question_is_asked_once_and_again() -> None:
+def test_a_read_index_request_is_retried() -> None:
     """One request is in flight at a time and is retried. A rejected request serves no waiter."""
     requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     waiter = LocalBarrier(_nobody, 3.0)
@@ -193,7 +193,7 @@ def test_a_question_is_asked_once_and_again() -> None:
     assert requests.idle
 
 
-def test_a_late_answer_serves_those_who_came_before_its_question() -> None:
+def test_a_late_reply_serves_only_earlier_waiters() -> None:
     """P8: a distant leader's replies are all late, and a later waiter may know of a newer write."""
     requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     first, second, third = (LocalBarrier(_nobody, deadline_s) for deadline_s in (3.0, 4.0, 5.0))
@@ -208,7 +208,7 @@ def test_a_late_answer_serves_those_who_came_before_its_question() -> None:
     assert requests.idle
 
 
-def test_late_waiters_are_taken_out() -> None:
+def test_expired_waiters_are_removed() -> None:
     """P17: every barrier ends by its deadline."""
     requests = ReadIndexRequests(seq=5, retry_s=1.0, pause_s=0.1)
     waiters = [LocalBarrier(_nobody, deadline_s) for deadline_s in (1.0, 2.0)]
@@ -254,7 +254,7 @@ def test_grants_of_an_old_round_are_void() -> None:
         ((3, 9), 1.0, True, False),
     ],
 )
-def test_who_helps_a_candidate(
+def test_when_a_pre_vote_is_granted(
     candidate: tuple[int, int], heard_s: float, leads: bool, granted: bool
 ) -> None:
     """P17: a grant needs an up-to-date log and no live leader."""
@@ -288,7 +288,7 @@ def test_a_matching_log_is_kept(point: SnapshotPoint, decision: InstallDecision)
     assert decide_install(LOG, 12, point) is decision
 
 
-def test_an_install_that_a_crash_cut_is_finished() -> None:
+def test_an_interrupted_install_is_finished() -> None:
     """P22: the crash came after the catalog swap and before the journal reset."""
     point = _point(20, 4)
 
@@ -299,7 +299,7 @@ def test_an_install_that_a_crash_cut_is_finished() -> None:
     assert not must_finish_install(LOG, (13, 2), _point(13, 2))
 
 
-def test_a_copy_that_was_put_back_does_not_erase_the_log() -> None:
+def test_a_restored_snapshot_does_not_erase_the_log() -> None:
     """The catalog is a restored backup of a fresh snapshot that is older than the whole journal."""
     old = (LOG.first_index - 1, 1)
 
@@ -308,7 +308,7 @@ def test_a_copy_that_was_put_back_does_not_erase_the_log() -> None:
 
 
 @pytest.mark.parametrize("applied", [(15, 3), (14, 2), (9, 1)])
-def test_a_log_that_lost_something_is_not_used(applied: tuple[int, int]) -> None:
+def test_a_log_without_the_applied_entry_is_refused(applied: tuple[int, int]) -> None:
     """P16: such a node must rejoin as a wiped member."""
     check_attached(LOG, (14, 3))
 

@@ -84,7 +84,7 @@ MESSAGES = [
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_messages_come_back(message: Report | Prepare | FormedNotice) -> None:
+def test_formation_messages_round_trip(message: Report | Prepare | FormedNotice) -> None:
     """A peer decodes exactly what was sent."""
     assert decode(encode(message)) == message
 
@@ -129,7 +129,7 @@ def test_any_bytes_give_a_message_or_the_declared_error(data: bytes) -> None:
 
 
 # --- rules (test_formation_model.py searches all interleavings) -----------------------------------
-def test_only_the_first_name_proposes_when_all_are_there() -> None:
+def test_only_the_first_seed_proposes_once_all_are_connected() -> None:
     """A round needs the first seed as its proposer and every seed connected."""
     seen = {"n2": _empty("n2"), "n3": _empty("n3")}
     assert rules.round_to_propose(_empty("n1"), NAMES, seen) == 1
@@ -148,7 +148,7 @@ def test_a_wiped_proposer_begins_above_what_the_others_promised() -> None:
     assert rules.may_prepare(_prepared("n2"), NAMES, seen_by_2, _node("n1", 5), offer)
 
 
-def test_a_promise_is_kept_while_all_that_it_names_are_there() -> None:
+def test_a_promise_is_kept_while_its_incarnations_exist() -> None:
     """A prepared node changes its promise only if an incarnation in it is gone."""
     offer = replace(PROMISE, round_number=2, cluster_id=b"d" * 16)
     seen = {"n1": _prepared("n1", offer), "n3": _empty("n3")}
@@ -170,7 +170,7 @@ def _reports() -> dict[str, Report]:
     return {name: _report(_empty(name)) for name in NAMES}
 
 
-def test_the_record_names_everybody_and_makes_keys_once() -> None:
+def test_the_record_lists_every_seed_and_generates_keys_once() -> None:
     """The proposer generates the root keys once."""
     record = make_record(FOUNDER, _reports(), ids=ManualIds(), created_ms=5)
     assert member_nodes(record) == NODES
@@ -203,7 +203,7 @@ def test_given_keys_are_used_and_others_not_agreed_to() -> None:
     ],
     ids=["absent", "seeds", "root keys", "formed", "empty", "prepared"],
 )
-def test_what_blocks_is_told(report: Report | None, expected: str | None) -> None:
+def test_formation_obstacles_are_reported(report: Report | None, expected: str | None) -> None:
     """An obstacle names the peer, its address and the reason."""
     told = objection(FOUNDER, "n2", report, "not reachable")
     if expected is None:
@@ -249,14 +249,14 @@ OTHER = Promise(round_number=0, cluster_id=b"d" * 16, nodes=tuple(_node(n, 9) fo
         *("wiped", "new", "formed", "named", "nobody gone", "alive", "dead round", "formed by it"),
     ],
 )
-def test_who_joins_a_formed_cluster(
+def test_which_nodes_may_join_a_formed_cluster(
     own: Stand, formed: Promise, seen: dict[str, Stand], expected: bool
 ) -> None:
     """P10, P16: an empty node joins, and a prepared one only once its promise cannot be kept."""
     assert rules.may_join(own, formed, seen) is expected
 
 
-def test_what_does_not_fit_the_cluster_is_refused() -> None:
+def test_a_configuration_that_differs_from_the_cluster_is_refused() -> None:
     """Root keys or a region that differ from the cluster's fail the start with a remedy."""
     reports = {name: _report(_empty(name)) for name in NAMES}
     record = make_record(FOUNDER, reports, ids=ManualIds(), created_ms=1)

@@ -237,7 +237,7 @@ def test_no_block_without_faults() -> None:
     assert violation is None
 
 
-def test_the_search_notices_who_adopts_only_its_own_round(
+def test_the_search_detects_adopting_only_the_own_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A node that moved to a round which can no longer form must adopt the older cluster."""

@@ -138,7 +138,7 @@ def test_a_wiped_part_is_noticed(part: str) -> None:
 
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize("is_renewed", [False, True], ids=["new", "emptied before"])
-def test_what_is_put_into_a_waiting_node_is_not_deleted(part: str, is_renewed: bool) -> None:
+def test_files_moved_into_a_waiting_node_are_not_deleted(part: str, is_renewed: bool) -> None:
     """P16: a part of the old disk that is moved into a waiting node may be the last replica."""
     disk = _disk()
     _create(disk)
@@ -174,7 +174,7 @@ def test_every_write_is_durable_and_atomic() -> None:
             assert _load(state).identity in promised[done - 1 : done + 1]
 
 
-def test_first_start_cut_short_goes_on() -> None:
+def test_an_interrupted_first_start_resumes() -> None:
     """A crash at any point of the first start leaves a directory that can start."""
     disk = _disk()
     points: list[SimDisk] = []
@@ -190,7 +190,7 @@ def test_first_start_cut_short_goes_on() -> None:
             assert _load(state).identity == loaded.identity
 
 
-def test_damage_is_refused_with_what_to_do() -> None:
+def test_a_corrupt_identity_is_refused_with_a_remedy() -> None:
     """Every bit of the identity file is checked, and a lost file never leads to a fresh start."""
     disk = _disk()
     _create(disk).write_formed(cluster_id=CLUSTER, record=b"r")
@@ -254,7 +254,7 @@ def test_no_older_release_starts_on_the_only_copy(tmp_path: Path) -> None:
     assert document["version"] >= 3
 
 
-def test_a_first_start_deletes_nobodys_files(tmp_path: Path) -> None:
+def test_a_first_start_deletes_no_unrelated_files(tmp_path: Path) -> None:
     """A mistyped `--data` directory may contain an unrelated `catalog`."""
     (tmp_path / "catalog").mkdir()
     (tmp_path / "catalog" / "prices.csv").touch()

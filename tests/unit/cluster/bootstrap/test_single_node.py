@@ -20,7 +20,7 @@ OWN = {"listen": "10.0.0.1:7000"}
         ({"seeds": "n1=10.0.0.1:7000"}, KEY, 3.0),
     ],
 )
-def test_who_may_have_had_company_listens_first(
+def test_a_node_that_may_have_had_peers_listens_first(
     flags: dict[str, str], environment: dict[str, str], listens_s: float
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=environment, cores=2)
@@ -39,7 +39,7 @@ def test_who_may_have_had_company_listens_first(
         ({"seeds": "n1=10.0.0.1:7000,n2=10.0.0.2:7000"}, "n1 n2", ""),
     ],
 )
-def test_a_command_line_that_would_begin_anew_is_warned_of(
+def test_a_command_line_that_could_form_a_new_cluster_gets_a_warning(
     flags: dict[str, str], names: str, told: str
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=KEY, cores=2)
