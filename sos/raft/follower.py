@@ -2,7 +2,7 @@
 
 PySyncObj truncates the log after ``prev_index`` on every append, even if the entries are already
 there. That briefly drops an acknowledged suffix, which is lost if the leader fails at that moment.
-``judge_append`` therefore passes on only the entries that are new.
+``check_append`` therefore passes on only the entries that are new.
 """
 
 from __future__ import annotations
@@ -40,18 +40,18 @@ class Matched:
 class Fresh:
     """The log has the first ``skip`` commands of the append, and the rest are new.
 
-    ``cuts`` is True if the new entries replace conflicting ones.
+    ``truncates`` is True if the new entries replace conflicting ones.
     """
 
     skip: int
     prev_index: int
     prev_term: int
-    cuts: bool
+    truncates: bool
     last_index: int
 
 
 @value(kw_only=False)
-class WouldCutCommitted:
+class WouldTruncateCommitted:
     """The append would replace a committed entry. Raft's guarantees are broken, so the node
     stops.
     """
@@ -59,10 +59,10 @@ class WouldCutCommitted:
     index: int
 
 
-Verdict: TypeAlias = Rejected | Matched | Fresh | WouldCutCommitted
+Verdict: TypeAlias = Rejected | Matched | Fresh | WouldTruncateCommitted
 
 
-def judge_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
+def check_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
     """Compare ``message`` with the log. Only a conflicting entry truncates (Raft dissertation
     3.5).
     """
@@ -78,10 +78,10 @@ def judge_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
         skip += 1
     if skip == count:
         return Matched(prev + count)
-    cut_index = prev + 1 + skip
-    if cut_index <= last and cut_index <= commit_index:
-        return WouldCutCommitted(cut_index)
-    return Fresh(skip, prev + skip, prev_term, cut_index <= last, prev + count)
+    conflict_index = prev + 1 + skip
+    if conflict_index <= last and conflict_index <= commit_index:
+        return WouldTruncateCommitted(conflict_index)
+    return Fresh(skip, prev + skip, prev_term, conflict_index <= last, prev + count)
 
 
 class Follower:
@@ -114,7 +114,7 @@ class Follower:
         """Pass the new part of an append to the engine."""
         if not self._is_outdated(peer, message.term):
             self._follow(
-                peer, message, judge_append(self._log, self._engine.commit_index(), message)
+                peer, message, check_append(self._log, self._engine.commit_index(), message)
             )
 
     def _is_outdated(self, peer: NodeId, term: int) -> bool:
@@ -137,7 +137,7 @@ class Follower:
                 self._matches(message, verdict.last_index)
             case Fresh():
                 self._take(peer, message, verdict)
-            case WouldCutCommitted():
+            case WouldTruncateCommitted():
                 # The data directory must not be quarantined, because it may hold the entry's only
                 # replica.
                 raise MajorityForgot(
@@ -161,13 +161,13 @@ class Follower:
         if self._is_outdated(peer, message.term):
             return
         log, wanted = self._log, _up_to_term_start(message)
-        verdict = judge_append(log, self._engine.commit_index(), wanted)
+        verdict = check_append(log, self._engine.commit_index(), wanted)
         match verdict:
             case Matched():
                 is_taken = True
             case Rejected():
                 is_taken = self._needs_term_start(wanted)
-            case Fresh(cuts=False, skip=skip) if self._needs_term_start(wanted):
+            case Fresh(truncates=False, skip=skip) if self._needs_term_start(wanted):
                 commands = wanted.commands[skip:]
                 is_taken = log.has_blocks_for(commands) and sum(map(len, commands)) <= spare_bytes
             case _:
@@ -215,7 +215,7 @@ class Follower:
 
     def _take(self, peer: NodeId, message: m.Append, fresh: Fresh) -> None:
         first = fresh.prev_index + 1
-        if fresh.cuts:
+        if fresh.truncates:
             self._membership.truncate_from(first)
         commands = message.commands[fresh.skip :]
         self._engine.receive(

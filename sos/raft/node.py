@@ -85,16 +85,7 @@ class RaftNode:
         Raises: StartRefused, LogDetached.
         """
         self.self_id = self_id
-        listener = listener or RaftListener()
-        self.wake: Callable[[], None] = listener.schedule_tick
-        self.wake_after: Callable[[float], None] = listener.schedule_tick_after
-        self.may_elect: Callable[[int, int], bool] = listener.may_elect
-        self.on_app: Callable[[NodeId, bytes], None] = listener.on_app_message
-        self.on_need_snapshot: Callable[[NodeId, int], None] = listener.on_need_snapshot
-        self.flush_results: Callable[[], None] = listener.flush_results
-        self.room_bytes: Callable[[], int] = listener.free_bytes
-        self.has_apply_room: Callable[[], bool] = listener.has_apply_space
-        self.is_laborious: Callable[[bytes], bool] = listener.is_slow_to_apply
+        self.listener: Final = listener or RaftListener()
         self._settings = settings = settings or RaftSettings()
         self._log = journal
         self._machine = machine
@@ -146,7 +137,7 @@ class RaftNode:
             recovered=recovered,
         )
         self._candidacy = Election(
-            may_elect=lambda index, term: self.may_elect(index, term),
+            may_elect=self.listener.may_elect,
             engine=engine,
             log=log,
             membership=membership,
@@ -174,8 +165,8 @@ class RaftNode:
             settings=settings,
             wake=self._wake,
             flush_results=self._flush_results,
-            has_space=lambda: self.has_apply_room(),
-            is_slow_to_apply=lambda payload: self.is_laborious(payload),
+            has_space=self.listener.has_apply_space,
+            is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
         )
         self._read_index = ReadIndex(
             engine=engine,
@@ -506,7 +497,7 @@ class RaftNode:
 
     # --- hooks that the engine calls --------------------------------------------------------------
     def may_campaign(self) -> bool:
-        has_space = self.room_bytes() >= self._settings.vote_room_bytes
+        has_space = self.listener.free_bytes() >= self._settings.vote_room_bytes
         return has_space and self._candidacy.may_campaign()
 
     def before_leading(self) -> None:
@@ -526,7 +517,7 @@ class RaftNode:
             return
         self._replication_due = True
         if due_in_s:
-            self.wake_after(due_in_s)
+            self.listener.schedule_tick_after(due_in_s)
         else:
             self._wake()
 
@@ -534,7 +525,7 @@ class RaftNode:
         return self._applier.tick()
 
     def _flush_results(self) -> None:
-        self.flush_results()
+        self.listener.flush_results()
         self._links.flush()
 
     def send_from_engine(self, node: NodeId, message: Mapping[str, object]) -> None:
@@ -564,10 +555,10 @@ class RaftNode:
             return  # Drop the message, as the network might have.
         match message:
             case m.App():
-                self.on_app(peer, message.payload)
+                self.listener.on_app_message(peer, message.payload)
                 return
             case m.Append() if not self._has_entry_space():
-                spare_bytes = self.room_bytes() - self._settings.vote_room_bytes
+                spare_bytes = self.listener.free_bytes() - self._settings.vote_room_bytes
                 self._follower.on_append_when_full(peer, message, spare_bytes=spare_bytes)
             case m.NeedSnapshot() if not self._has_entry_space():
                 self._follower.treat_as_heartbeat(peer, message.term)
@@ -594,7 +585,7 @@ class RaftNode:
                     return
             case m.NeedSnapshot():
                 if self._follower.on_need_snapshot(peer, message):
-                    self.on_need_snapshot(peer, message.first_index)
+                    self.listener.on_need_snapshot(peer, message.first_index)
             case m.RequestVote():
                 self._candidacy.on_request(peer, message)
             case m.Vote():
@@ -612,7 +603,7 @@ class RaftNode:
         self._wake()
 
     def _has_entry_space(self) -> bool:
-        return self.room_bytes() >= self._settings.entry_room_bytes
+        return self.listener.free_bytes() >= self._settings.entry_room_bytes
 
     def _lacks_vote_space(self, message: m.Message) -> bool:
         """Whether ``message`` may require writing a term or vote while the disk has no space for
@@ -627,7 +618,7 @@ class RaftNode:
                 wants = message.term > self._engine.term()
             case _:
                 assert_never(message)
-        return wants and self.room_bytes() < self._settings.vote_room_bytes
+        return wants and self.listener.free_bytes() < self._settings.vote_room_bytes
 
     def _on_append_reply(self, peer: NodeId, reply: m.AppendReply) -> None:
         engine = self._engine
@@ -676,7 +667,7 @@ class RaftNode:
     def _wake(self) -> None:
         if not self._awake:
             self._awake = True
-            self.wake()
+            self.listener.schedule_tick()
 
     def _send(self, peer: NodeId, message: m.Message) -> None:
         self._links.send(peer, m.encode(message))

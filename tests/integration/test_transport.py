@@ -378,7 +378,7 @@ def test_a_refusal_without_an_epoch_does_not_fence_the_node(
         other = make_node("n2", epoch=1 << 32)
         behind.transport.set_membership(members=[behind.id, other.id], removed=[])
         refusal = Refusal(code=RefusalCode.OLD_EPOCH)
-        monkeypatch.setattr(other.transport, "judge_claim", lambda *_: refusal)
+        monkeypatch.setattr(other.transport, "check_claim", lambda *_: refusal)
         behind.transport.set_peers({"n2": other.address})
         await behind.transport.start()
         await other.transport.start()
@@ -677,7 +677,7 @@ def few_descriptors() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("few_descriptors")
-def test_running_out_of_descriptors_does_not_end_the_listening(run: Run) -> None:
+def test_running_out_of_descriptors_does_not_end_the_listening(run: Run, capfd) -> None:
     """The listener survives EMFILE, which closes PySyncObj's own listener permanently."""
 
     async def scenario() -> None:
@@ -696,7 +696,7 @@ def test_running_out_of_descriptors_does_not_end_the_listening(run: Run) -> None
             pass
         client.setblocking(False)
         await asyncio.get_running_loop().sock_connect(client, one.listener.getsockname())
-        await until(lambda: one.transport._listener._is_short, "accept fails")
+        await until(lambda: "transport.accept.paused" in capfd.readouterr().err, "accept fails")
         for sock in held:
             sock.close()
         two.transport.set_peers({"n1": one.address})

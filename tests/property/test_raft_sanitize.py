@@ -1,4 +1,4 @@
-"""The sanitizer against its meaning: the log becomes the leader's where they differ, and nowhere else."""
+"""The append check makes a follower's log match the leader's and changes only what differs."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sos.raft.follower import Fresh, Matched, Rejected, WouldCutCommitted, judge_append
+from sos.raft.follower import Fresh, Matched, Rejected, WouldTruncateCommitted, check_append
 from sos.raft.messages import Append
 
 
 @dataclass
 class Log:
-    """Terms of the entries from ``first_index`` on."""
+    """A log that has only the terms of its entries, from ``first_index`` on."""
 
     first_index: int
     terms: list[int]
@@ -28,7 +28,9 @@ class Log:
 
 @st.composite
 def meetings(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
-    """A follower, its commit index, and an append cut from a leader's log that holds all that is committed."""
+    """Generate a follower, its commit index, and an append from a leader with all committed
+    entries.
+    """
     common = sorted(draw(st.lists(st.integers(1, 3), min_size=1, max_size=6)))
     own = sorted(draw(st.lists(st.integers(4, 6), max_size=5)))
     theirs = sorted(draw(st.lists(st.integers(7, 9), max_size=5)))
@@ -46,23 +48,23 @@ def meetings(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
 def test_a_verdict_keeps_what_matches_and_takes_the_rest(
     meeting: tuple[Log, int, Append, list[int]],
 ) -> None:
-    """P1, P10: log matching holds after every append, and no matching entry is dropped for a moment (D4)."""
+    """P1, P10: log matching holds after every append, and no matching entry is ever dropped."""
     log, commit_index, message, leader = meeting
     before = dict(enumerate(log.terms, log.first_index))
     end = message.prev_index + len(message.terms)
 
-    match judge_append(log, commit_index, message):
+    match check_append(log, commit_index, message):
         case Rejected():
             assert before.get(message.prev_index) != message.prev_term
         case Matched(last_index):
             assert last_index == end
             assert all(before[at] == leader[at - 1] for at in range(message.prev_index, end + 1))
-        case Fresh(skip, prev_index, prev_term, cuts, last_index):
+        case Fresh(skip, prev_index, prev_term, truncates, last_index):
             assert last_index == end
             assert (prev_index, prev_term) == (message.prev_index + skip, before[prev_index])
             dropped = [at for at in before if at > prev_index]
-            assert cuts == bool(dropped)
-            assert not cuts or before[prev_index + 1] != leader[prev_index]
+            assert truncates == bool(dropped)
+            assert not truncates or before[prev_index + 1] != leader[prev_index]
             assert all(at > commit_index for at in dropped)
-        case WouldCutCommitted():
+        case WouldTruncateCommitted():
             raise AssertionError("a leader holds everything that is committed")

@@ -107,7 +107,7 @@ def test_a_write_is_answered_before_a_commit_that_is_due_at_once(
         commit()
 
     monkeypatch.setattr(leader.store, "commit", slowly)
-    leader.member.raft.is_laborious = lambda _: True
+    leader.member.raft.listener.is_slow_to_apply = lambda _: True
     began = run.cluster.world.now
 
     run.put("new", _INLINE_BYTES)

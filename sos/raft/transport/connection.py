@@ -58,7 +58,7 @@ class ConnectionOwner(Protocol):
         """Return the claim to send, or None if a better connection exists or is about to open."""
         ...
 
-    def judge_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
+    def check_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
         """Return the reason to refuse a peer that has proved the cluster key, or None to accept."""
         ...
 
@@ -293,7 +293,7 @@ class Connection(asyncio.BufferedProtocol):
         if self.wanted is None:
             self.number = claim.connection
         self.peer = claim
-        refusal = self._owner.judge_claim(self, claim)
+        refusal = self._owner.check_claim(self, claim)
         if refusal is not None:
             self.refuse(refusal)
         elif self.wanted is None:

@@ -25,7 +25,7 @@ from sos.raft.transport.handshake import (
     Refusal,
     RefusalCode,
 )
-from sos.raft.transport.identity_rules import KnownPeers, LiveLink, judge
+from sos.raft.transport.identity_rules import KnownPeers, LiveLink, check_peer
 
 # Added to the boot number of a rolled-back peer. No disk is started this many times.
 _BOOTS_REFUSED: Final = 1 << 20
@@ -79,7 +79,7 @@ class IdentityPolicy:
         """Return the refusal to send for a peer's claim, or None if the rules accept it."""
         if claim.cluster_id is not None and claim.wanted in (ANY_NAME, self.identity.name):
             self.sought_by = claim
-        refusal = judge(
+        refusal = check_peer(
             self.identity,
             self._session,
             claim,

@@ -31,7 +31,7 @@ class _Probe:
     def own_claim(self, connection: Connection) -> Claim:
         return self._claim
 
-    def judge_claim(self, connection: Connection, claim: Claim) -> Refusal:
+    def check_claim(self, connection: Connection, claim: Claim) -> Refusal:
         return Refusal(code=RefusalCode.OTHER_NAME)
 
     def take_refusal(self, refusal: Refusal) -> Ended:

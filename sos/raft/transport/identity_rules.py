@@ -21,7 +21,7 @@ _EPOCH_CODES: Final = frozenset({RefusalCode.OLD_EPOCH, RefusalCode.NEW_EPOCH})
 
 @value()
 class LiveLink:
-    """The facts about an open connection that ``judge`` needs."""
+    """The facts about an open connection that ``check_peer`` needs."""
 
     node: NodeId
     boot: int
@@ -46,7 +46,7 @@ def skew_ms(claim: Claim, wall_ms: int) -> int:
     return claim.wall_ms - wall_ms
 
 
-def judge(
+def check_peer(
     local: LocalIdentity,
     session: bytes,
     claim: Claim,

@@ -335,7 +335,7 @@ class NodeTransport:
         number = self.connections.register_claim(connection)
         return None if number is None else self._policy.claim(number, connection.wanted or "")
 
-    def judge_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
+    def check_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
         assert self._loop is not None
         live = self.connections.live_links(self._loop.time())
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)

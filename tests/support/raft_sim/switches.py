@@ -18,7 +18,7 @@ from sos.raft import node as node_module
 from sos.raft.api import LogView, Refused, RefusedReason
 from sos.raft.election import Election
 from sos.raft.engine import SosRaft
-from sos.raft.follower import Follower, Fresh, Rejected, Verdict, judge_append
+from sos.raft.follower import Follower, Fresh, Rejected, Verdict, check_append
 from sos.raft.log.format import Vote
 from sos.raft.log.journal import FileJournal
 from sos.raft.log.vote import VoteFile
@@ -94,14 +94,14 @@ def _leader_never_syncs(patch: pytest.MonkeyPatch) -> None:
 def _cut_always(patch: pytest.MonkeyPatch) -> None:
     """Truncate everything after the preceding entry on every append, as PySyncObj does."""
 
-    def judge(log: LogView, commit_index: int, message: Append) -> Verdict:
-        verdict = judge_append(log, commit_index, message)
+    def check(log: LogView, commit_index: int, message: Append) -> Verdict:
+        verdict = check_append(log, commit_index, message)
         if isinstance(verdict, Rejected) or not message.terms:
             return verdict
         prev, count = message.prev_index, len(message.terms)
         return Fresh(0, prev, message.prev_term, prev < log.last_index, prev + count)
 
-    patch.setattr(follower, "judge_append", judge)
+    patch.setattr(follower, "check_append", check)
 
 
 def _commit_unmatched(patch: pytest.MonkeyPatch) -> None:

@@ -19,10 +19,10 @@ from tests.support.raft_sim.schedule import Chaos
 
 _LOOK_S = 0.5
 _AWAY_S_MIN = 2.0  # This is 10 s in production. All simulated timeouts are shorter.
-_HEALED_S = 90.0
+_REBUILT_S = 90.0
 
 
-class Healing:
+class Rebuilder:
     """The membership logic of the cores in a simulated cluster."""
 
     def __init__(self, bed: Bed) -> None:
@@ -130,16 +130,16 @@ def run_wiping_seed(seed: int, *, nodes: int = 3, seconds: float = 30.0) -> Bed:
     bed = Bed(seed, BedSettings(nodes=nodes))
     bed.is_static = False
     bed.checker.remembers = False
-    healing = Healing(bed)
+    rebuilder = Rebuilder(bed)
     chaos = Chaos(bed, members=False)
-    chaos.kinds.append(("lose_disk", healing.lose_disk))
+    chaos.kinds.append(("lose_disk", rebuilder.lose_disk))
     chaos.weights.append(3.0)
     try:
         chaos.run(seconds)
         bed.check()
         chaos.is_on = False
         bed.heal()
-        if not bed.world.wait_for(healing.is_whole, _HEALED_S, step_s=0.5):
+        if not bed.world.wait_for(rebuilder.is_whole, _REBUILT_S, step_s=0.5):
             bed.checker.fail("P16", f"not whole: {bed.names}")
         bed.settle()
         bed.power_cut_everywhere()

@@ -31,7 +31,7 @@ from sos.raft.transport.handshake import (
     RefusalCode,
     SessionKeys,
 )
-from sos.raft.transport.identity_rules import KnownPeers, LiveLink, judge
+from sos.raft.transport.identity_rules import KnownPeers, LiveLink, check_peer
 
 KEY = b"key"
 CLUSTER = b"c" * 16
@@ -173,7 +173,7 @@ def _verdict(
     wanted: str | None = None,
     known: KnownPeers = KnownPeers(),  # noqa: B008  frozen
 ) -> RefusalCode | None:
-    refusal = judge(local, b"own-sess", claim, wanted=wanted, wall_ms=WALL_MS, known=known)
+    refusal = check_peer(local, b"own-sess", claim, wanted=wanted, wall_ms=WALL_MS, known=known)
     return refusal.code if refusal is not None else None
 
 
@@ -305,7 +305,7 @@ VERDICTS = [
         RefusalCode.NAME_TAKEN,
     ),
     (
-        "a member that takes its name back from a stranger",
+        "a member that takes its name back from a non-member",
         _claim(),
         {"known": KnownPeers(members=[_node("n2")], live=[_live(_node("n2", 5))])},
         None,

@@ -671,7 +671,7 @@ def _damage(kind: str, disk: SimDisk, names: list[str]) -> None:
                 disk.lose_file(f"{DIRECTORY}/{name}")
         case "a lost vote":
             disk.lose_file(f"{DIRECTORY}/vote")
-        case "a rotten vote":
+        case "a corrupt vote":
             disk.flip_bit(f"{DIRECTORY}/vote", 200)
         case "an empty vote":
             disk.cut_file(f"{DIRECTORY}/vote", 0)
@@ -688,7 +688,7 @@ DAMAGES = [
     "a lost last segment",
     "all segments lost",
     "a lost vote",
-    "a rotten vote",
+    "a corrupt vote",
     "an empty vote",
 ]
 

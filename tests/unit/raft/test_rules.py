@@ -8,7 +8,14 @@ import pytest
 
 from sos.raft.api import LogDetached
 from sos.raft.election import PreVoteRound, grants_pre_vote
-from sos.raft.follower import Fresh, Matched, Rejected, Verdict, WouldCutCommitted, judge_append
+from sos.raft.follower import (
+    Fresh,
+    Matched,
+    Rejected,
+    Verdict,
+    WouldTruncateCommitted,
+    check_append,
+)
 from sos.raft.members import ChangeRefusal, ListHistory, Member, MemberList, check_change
 from sos.raft.messages import Append
 from sos.raft.read_index import LocalBarrier, ReadIndexRequests, ReadRounds
@@ -58,13 +65,13 @@ def _append(prev_index: int, prev_term: int, *terms: int) -> Append:
         (_append(14, 2, 4), Rejected()),
         (_append(15, 3, 4), Rejected()),
         (_append(9, 1, 1), Rejected()),
-        (_append(10, 1, 1, 5), WouldCutCommitted(12)),
-        (_append(11, 1, 5), WouldCutCommitted(12)),
+        (_append(10, 1, 1, 5), WouldTruncateCommitted(12)),
+        (_append(11, 1, 5), WouldTruncateCommitted(12)),
     ],
 )
 def test_only_the_first_difference_cuts(message: Append, verdict: Verdict) -> None:
     """P1: matching entries stay in the log (Raft dissertation 3.5)."""
-    assert judge_append(LOG, 12, message) == verdict
+    assert check_append(LOG, 12, message) == verdict
 
 
 A, B, C, D = (Member(node=f"{name}@{0:016x}", address="x") for name in "abcd")
@@ -138,7 +145,7 @@ def test_a_round_needs_a_majority_after_it_began() -> None:
 
     rounds.answered("b", 100, 3)
     rounds.answered("b", 101, 2)
-    rounds.answered("stranger", 101, 3)
+    rounds.answered("non-member", 101, 3)
     assert rounds.finished(term=3, voters=VOTERS, self_node="a") == []
     rounds.answered("b", 101, 3)
     assert rounds.finished(term=4, voters=VOTERS, self_node="a") == []
@@ -226,7 +233,7 @@ def test_a_majority_of_grants_lets_an_election_begin() -> None:
     assert round_.ask(now_s=0.0)
     assert not round_.ask(now_s=0.05)
 
-    round_.granted_by("stranger", 4)
+    round_.granted_by("non-member", 4)
     round_.granted_by("b", 3)
     assert not round_.due(now_s=0.1, term=4, voters=VOTERS, self_node="a")
     round_.granted_by("b", 4)

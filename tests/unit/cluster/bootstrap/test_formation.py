@@ -205,13 +205,13 @@ def test_given_keys_are_used_and_others_not_agreed_to() -> None:
 )
 def test_formation_obstacles_are_reported(report: Report | None, expected: str | None) -> None:
     """An obstacle names the peer, its address and the reason."""
-    told = objection(FOUNDER, "n2", report, "not reachable")
+    obstacle = objection(FOUNDER, "n2", report, "not reachable")
     if expected is None:
-        assert told is None
+        assert obstacle is None
     else:
-        assert told is not None
-        assert "n2" in told
-        assert expected in told
+        assert obstacle is not None
+        assert "n2" in obstacle
+        assert expected in obstacle
 
 
 @pytest.mark.parametrize(

@@ -195,10 +195,10 @@ def test_a_corrupt_identity_is_refused_with_a_remedy() -> None:
     disk = _disk()
     _create(disk).write_formed(cluster_id=CLUSTER, record=b"r")
     for bit in range(0, 8 * len(disk.content("/n1/identity")), 3):
-        rotten = disk.clone()
-        rotten.flip_bit("/n1/identity", bit)
+        corrupt = disk.clone()
+        corrupt.flip_bit("/n1/identity", bit)
         with pytest.raises(StartRefused) as refused:
-            _load(rotten)
+            _load(corrupt)
         assert refused.value.exit_code == EXIT_DAMAGE
     for size in range(len(disk.content("/n1/identity"))):
         cut = disk.clone()

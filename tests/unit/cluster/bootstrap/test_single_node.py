@@ -28,7 +28,7 @@ def test_a_node_that_may_have_had_peers_listens_first(
 
 
 @pytest.mark.parametrize(
-    ("flags", "names", "told"),
+    ("flags", "names", "expected"),
     [
         ({"seeds": "n1=10.0.0.1:7000"}, "n1 n2 n3", "--join 10.0.0.2:7000,10.0.0.3:7000 --listen"),
         ({"seeds": "n1=10.0.0.1:7000"}, "n1", ""),
@@ -40,7 +40,7 @@ def test_a_node_that_may_have_had_peers_listens_first(
     ],
 )
 def test_a_command_line_that_could_form_a_new_cluster_gets_a_warning(
-    flags: dict[str, str], names: str, told: str
+    flags: dict[str, str], names: str, expected: str
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=KEY, cores=2)
     members = tuple(
@@ -48,5 +48,5 @@ def test_a_command_line_that_could_form_a_new_cluster_gets_a_warning(
         for name in names.split()
     )
     warnings = single_node.warnings(config.node, MemberList(members=members))
-    assert bool(warnings) == bool(told)
-    assert told in "".join(warnings)
+    assert bool(warnings) == bool(expected)
+    assert expected in "".join(warnings)
