@@ -132,7 +132,7 @@ class Connection(asyncio.Protocol):
         except OSError:
             # After an exception, uvloop would leave the connection open and unread. Closing it
             # makes the gateway reconnect.
-            self.hang_up()
+            self.abort()
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -140,7 +140,7 @@ class Connection(asyncio.Protocol):
             for fields in frames:
                 self._received(fields)
         except ProtocolError:
-            self.hang_up()
+            self.abort()
 
     def _received(self, fields: list[Any]) -> None:
         kind, count = fields[0], len(fields)
@@ -182,7 +182,7 @@ class Connection(asyncio.Protocol):
         self._server.connections[self] = None
         self._handler.on_gateway(self)
 
-    def hang_up(self) -> None:
+    def abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
 
@@ -251,6 +251,6 @@ class LinkServer:
             return
         self._server.close()
         for connection in list(self.connections):
-            connection.hang_up()
+            connection.abort()
         self._address.remove()
         self._address.close()

@@ -232,9 +232,9 @@ class RaftSettings:
     part_bytes: int = 512 * KIB
     # The pause between appends to a lagging peer that the quorum does not need. It leaves the
     # leader time for clients.
-    part_rest_s: float = 0.003
+    append_pause_s: float = 0.003
     # The same pause for a learner, which needs about this long to apply one append.
-    learner_rest_s: float = 0.02
+    learner_pause_s: float = 0.02
     proposals_max: int = PROPOSALS_QUEUED_MAX
     # The most entries applied in one tick. More would delay heartbeats.
     apply_entries_max: int = 1024

@@ -17,7 +17,7 @@ from sos.base.errors import EXIT_BUG, FatalStop
 from sos.base.features import UNKNOWN, check_level
 from sos.base.limits import KIB
 from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
-from sos.raft.engine import COMMAND, NO_OP, SosRaft
+from sos.raft.engine import COMMAND, NO_OP, RaftEngine
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
 
@@ -41,7 +41,7 @@ class Applier:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         log: Log,
         machine: StateMachine,
         membership: Membership,

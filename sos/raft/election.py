@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from sos.base.clock import Clock
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
-from sos.raft.engine import SosRaft
+from sos.raft.engine import RaftEngine
 from sos.raft.membership import Membership
 
 
@@ -78,7 +78,7 @@ class Election:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         log: Log,
         membership: Membership,
         send: m.Send,

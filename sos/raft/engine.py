@@ -37,7 +37,7 @@ _ELECTION_VOTES: Final = (2.0, 8.0)
 # Caps the measured write time, because one stalled sync does not predict the next.
 _VOTE_S_MAX: Final = 1.5
 
-# The private methods and fields of SyncObj that SosRaft overrides or uses.
+# The private methods and fields of SyncObj that RaftEngine overrides or uses.
 LIBRARY_METHODS: Final = [
     "connectedToAnyone",
     "applyLogEntries",
@@ -185,7 +185,7 @@ def _library_settings(journal: object, settings: RaftSettings) -> SyncObjConf:
     )
 
 
-class SosRaft(SyncObj):  # type: ignore[misc]
+class RaftEngine(SyncObj):  # type: ignore[misc]
     """PySyncObj with SOS's hooks.
 
     It has no properties, because the library calls ``getattr`` on every name in ``dir(self)``.

@@ -16,7 +16,7 @@ from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import Log, LogView, NodeId
 from sos.raft.election import Election
-from sos.raft.engine import SosRaft
+from sos.raft.engine import RaftEngine
 from sos.raft.membership import Membership
 
 # A member with a full disk that is further behind than this does not try to catch up, which would
@@ -90,7 +90,7 @@ class Follower:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         log: Log,
         membership: Membership,
         election: Election,

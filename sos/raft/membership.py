@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId
-from sos.raft.engine import COMMAND, SosRaft
+from sos.raft.engine import COMMAND, RaftEngine
 from sos.raft.members import ListHistory, MemberList, check_change
 from sos.raft.replication import Replicator
 
@@ -21,7 +21,7 @@ class Membership:
         self,
         *,
         self_id: NodeId,
-        engine: SosRaft,
+        engine: RaftEngine,
         replicator: Replicator,
         applied_index: int,
         members: MemberList,

@@ -38,7 +38,7 @@ from sos.raft.api import (
 )
 from sos.raft.apply import Applier
 from sos.raft.election import Election
-from sos.raft.engine import SosRaft, check_library
+from sos.raft.engine import RaftEngine, check_library
 from sos.raft.follower import Follower
 from sos.raft.members import MemberList
 from sos.raft.membership import Membership
@@ -102,7 +102,7 @@ class RaftNode:
         if must_finish_install(journal, applied, installed_at):
             assert installed_at is not None
             _finish_install(journal, installed_at)
-        engine = self._engine = SosRaft(
+        engine = self._engine = RaftEngine(
             self_id=self_id,
             journal=journal,
             hooks=self,

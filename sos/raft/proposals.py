@@ -20,7 +20,7 @@ from sos.raft.api import (
     RefusedReason,
     Unknown,
 )
-from sos.raft.engine import COMMAND, SosRaft
+from sos.raft.engine import COMMAND, RaftEngine
 from sos.raft.membership import Membership
 
 PROPOSED_KINDS: Final = {kind.value: kind for kind in EntryKind if kind is not EntryKind.NOOP}
@@ -41,7 +41,7 @@ class Proposals:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         log: Log,
         membership: Membership,
         clock: Clock,

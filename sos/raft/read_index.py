@@ -19,7 +19,7 @@ from typing import Final, Generic, TypeVar
 from sos.base.clock import Clock
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
-from sos.raft.engine import SosRaft
+from sos.raft.engine import RaftEngine
 from sos.raft.membership import Membership
 
 RETRY_S: Final = 0.25  # An unanswered request or round is repeated after this time.
@@ -221,7 +221,7 @@ class ReadIndex:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         membership: Membership,
         send: m.Send,
         clock: Clock,

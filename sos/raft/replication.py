@@ -9,7 +9,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
-from sos.raft.engine import SosRaft
+from sos.raft.engine import RaftEngine
 from sos.raft.messages import AppendReply, NeedSnapshot, encode, encode_append
 
 ENTRIES_PER_APPEND: Final = 4096
@@ -49,7 +49,7 @@ class Replicator:
     def __init__(
         self,
         *,
-        engine: SosRaft,
+        engine: RaftEngine,
         log: Log,
         send: Callable[[NodeId, bytes], bool],
         clock: Clock,
@@ -170,9 +170,9 @@ class Replicator:
         if next_index >= stop or state.unacked_bytes >= settings.unacked_bytes_max:
             return None
         if engine.match_index(peer) < engine.commit_index() and self._can_spare(peer):
-            state.paused_until_s = self._clock.monotonic() + settings.part_rest_s
+            state.paused_until_s = self._clock.monotonic() + settings.append_pause_s
             if self._is_learner(peer):
-                state.learner_pause_until_s = self._clock.monotonic() + settings.learner_rest_s
+                state.learner_pause_until_s = self._clock.monotonic() + settings.learner_pause_s
                 state.learner_pause_until_index = log.last_index + len(entries) // 2
         return self._pause_s(state)
 

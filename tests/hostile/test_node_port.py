@@ -468,8 +468,9 @@ def test_a_refused_peer_that_keeps_dialing_costs_no_descriptor() -> None:
 
 def test_no_pickle_is_imported_by_the_transport() -> None:
     """P20: unpickling data from a socket would run an attacker's code."""
-    for name in ("handshake", "frames", "connection", "dialing", "transport"):
-        module = sys.modules[f"sos.raft.{name}"]
-        assert "pickle" not in vars(module)
+    names = [name for name in sys.modules if name.startswith("sos.raft.transport.")]
+    assert "sos.raft.transport.handshake" in names
+    for name in names:
+        assert "pickle" not in vars(sys.modules[name])
     assert "pickle" not in vars(sys.modules["sos.net.listener"])
     assert CHANNEL_PING == 0

@@ -461,7 +461,7 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     bed.write(leader)
     bed.world.run_for(1.0)
     assert _raft(new).applied_index == last + 1
-    assert [_raft(host)._membership.is_newcomer for host in (new, other)] == [True, False]
+    assert [_raft(host)._membership.is_joining for host in (new, other)] == [True, False]
     other.paused = True
     acked = bed.checker.acked_max
     bed.write(leader)

@@ -23,15 +23,15 @@ from sos.cluster.bootstrap.formation_record import (
     Founder,
     agrees,
     check_seeds,
+    config_mismatch,
+    find_obstacle,
     make_record,
     member_nodes,
-    misfit,
-    objection,
 )
 from sos.cluster.bootstrap.formation_rules import (
+    FormationState,
     Phase,
     Promise,
-    Stand,
     may_adopt,
     may_form,
     may_join,
@@ -169,7 +169,7 @@ class Formation:
 
     def on_disconnected(self, peer: str, /) -> None:
         report = self._reports.get(name_of(peer))
-        if report is not None and report.stand.node == peer:
+        if report is not None and report.state.node == peer:
             del self._reports[name_of(peer)]
         self._notices.pop(peer, None)
         self._changed.set()
@@ -182,7 +182,7 @@ class Formation:
         try:
             match message:
                 case Report():
-                    if message.stand.node != peer:
+                    if message.state.node != peer:
                         raise MessageRefused("the report is about another node")
                     self._reports[name_of(peer)] = message
                     self._advance()
@@ -204,7 +204,7 @@ class Formation:
         was_member = self._was_member()
         if founder.names == (founder.name,) and not was_member and not self._notices:
             is_due = self._clock.monotonic() - self._began >= founder.alone_s
-            if is_due and self._transport.sought_by is None:
+            if is_due and self._transport.dialed_by is None:
                 self._become_formed(self._make_record())
             return
         if may_form(own, self._seen()):
@@ -215,7 +215,7 @@ class Formation:
                 return
         if founder.only_joins or was_member:
             return
-        if all(self._objection(name) is None for name in self._others()):
+        if all(self._obstacle_of(name) is None for name in self._others()):
             number = round_to_propose(own, founder.names, self._seen())
             if number is not None:
                 self._prepare(number, self._make_record())
@@ -239,8 +239,8 @@ class Formation:
             return
         request = encode(Prepare(round_number=promise.round_number, record=formation.record))
         for report in self._reports.values():
-            peer = report.stand.node
-            if peer in promise.nodes and report.stand.promise != promise:
+            peer = report.state.node
+            if peer in promise.nodes and report.state.promise != promise:
                 self._transport.send_formation(peer, request)
 
     def _on_prepare(self, peer: str, message: Prepare) -> None:
@@ -280,7 +280,7 @@ class Formation:
         newest = max(other.epoch for other in (notice, *self._notices.values()))
         if notice.epoch < newest or not may_join(own, formed, self._seen()):
             return False  # A peer that missed a recovery must not be followed into its old epoch.
-        trouble = misfit(self._founder, record)
+        trouble = config_mismatch(self._founder, record)
         if trouble is not None:
             raise StartRefused(trouble)
         log.info("formation.joining", cluster=record.cluster_id.hex())
@@ -321,13 +321,13 @@ class Formation:
         return make_record(self._founder, reports, ids=self._ids, created_ms=self._clock.wall_ms())
 
     # --- local state and reports ------------------------------------------------------------------
-    def _state(self) -> Stand:
+    def _state(self) -> FormationState:
         identity = self._directory.identity
         formation = identity.formation
         if isinstance(formation, Empty):
-            return Stand(node=identity.node, phase=Phase.EMPTY)
+            return FormationState(node=identity.node, phase=Phase.EMPTY)
         is_prepared = isinstance(formation, Prepared)
-        return Stand(
+        return FormationState(
             node=identity.node,
             phase=Phase.PREPARED if is_prepared else Phase.FORMED,
             promise=Promise(
@@ -348,10 +348,10 @@ class Formation:
         except PackingError as error:
             raise MessageRefused(f"not a formation record: {error}") from error
 
-    def _seen(self) -> dict[str, Stand]:
+    def _seen(self) -> dict[str, FormationState]:
         """Return the states that the seed nodes reported. Other nodes have no part in formation."""
         return {
-            name: report.stand
+            name: report.state
             for name, report in self._reports.items()
             if name in self._founder.names
         }
@@ -362,7 +362,7 @@ class Formation:
     def _report(self) -> Report:
         founder = self._founder
         return Report(
-            stand=self._state(),
+            state=self._state(),
             seeds=founder.seed_texts,
             blob_address=founder.blob_address,
             s3_address=founder.s3_address,
@@ -402,10 +402,10 @@ class Formation:
             )
         if self._founder.only_joins:
             return self._join_obstacles()
-        if not self._others() and (claim := self._transport.sought_by) is not None:
+        if not self._others() and (claim := self._transport.dialed_by) is not None:
             return (_sought_message(claim),)
-        objections = (self._objection(name) for name in self._others())
-        return tuple(objection for objection in objections if objection is not None)
+        obstacles = (self._obstacle_of(name) for name in self._others())
+        return tuple(obstacle for obstacle in obstacles if obstacle is not None)
 
     def _join_obstacles(self) -> tuple[str, ...]:
         unformed = [
@@ -419,10 +419,10 @@ class Formation:
         ]
         return (*unformed, *troubles)
 
-    def _objection(self, name: str) -> str | None:
+    def _obstacle_of(self, name: str) -> str | None:
         link = next((link for link in self._transport.status() if link.name == name), None)
         trouble = link.trouble if link is not None and link.trouble else "no answer yet"
-        return objection(self._founder, name, self._reports.get(name), trouble)
+        return find_obstacle(self._founder, name, self._reports.get(name), trouble)
 
     def _fail_if_misconfigured(self) -> None:
         """Raise StartRefused if waiting cannot help and no peer depends on this node's promise."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.base.packing import PackingError, pack, unpack
-from sos.cluster.bootstrap.formation_rules import Phase, Promise, Stand
+from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 from sos.raft.api import NodeId
 from sos.raft.members import NODE_ID
 from sos.raft.messages import MEMBERS_MAX, MessageRefused
@@ -28,7 +28,7 @@ class Report:
     if any.
     """
 
-    stand: Stand
+    state: FormationState
     seeds: tuple[str, ...]
     blob_address: str
     s3_address: str
@@ -60,12 +60,12 @@ def encode(message: FormationMessage) -> bytes:
     """Encode a formation message."""
     match message:
         case Report():
-            stand, promise = message.stand, message.stand.promise
+            state, promise = message.state, message.state.promise
             return pack(
                 [
                     _REPORT,
-                    stand.node,
-                    stand.phase.value,
+                    state.node,
+                    state.phase.value,
                     None
                     if promise is None
                     else [promise.round_number, promise.cluster_id, list(promise.nodes)],
@@ -102,7 +102,7 @@ def _report(fields: list[Any]) -> Report:
     if root_keys is not None and not (isinstance(root_keys, bytes) and len(root_keys) == 32):
         raise ValueError("digest of root keys")
     return Report(
-        stand=_stand(_node(node), Phase(phase), promise),
+        state=_state(_node(node), Phase(phase), promise),
         seeds=tuple(_text(seed) for seed in _list(seeds)),
         blob_address=_text(blob_address),
         s3_address=_text(s3_address),
@@ -110,15 +110,15 @@ def _report(fields: list[Any]) -> Report:
     )
 
 
-def _stand(node: NodeId, phase: Phase, promise: object) -> Stand:
+def _state(node: NodeId, phase: Phase, promise: object) -> FormationState:
     if (promise is None) != (phase is Phase.EMPTY):
         raise ValueError("the promise does not match the phase")
     if promise is None:
-        return Stand(node=node, phase=phase)
+        return FormationState(node=node, phase=phase)
     round_number, cluster_id, nodes = _list(promise)
     if not isinstance(cluster_id, bytes) or len(cluster_id) != 16:
         raise ValueError("cluster id")
-    return Stand(
+    return FormationState(
         node=node,
         phase=phase,
         promise=Promise(

@@ -86,7 +86,7 @@ def make_record(
         report = reports[seed.name]
         members.append(
             Member(
-                node=NodeId(report.stand.node),
+                node=NodeId(report.state.node),
                 name=seed.name,
                 address=str(seed.address),
                 blob_address=report.blob_address,
@@ -132,7 +132,7 @@ def is_root_pair_of(record: FormationRecord, access_key: str, secret_key: str) -
     return is_first or access_key == rotated_access_key(record, secret_key)
 
 
-def misfit(founder: Founder, record: FormationRecord) -> str | None:
+def config_mismatch(founder: Founder, record: FormationRecord) -> str | None:
     """Return the reason why this node's configuration prevents it from joining, or None."""
     access_key, secret_key = founder.root_access_key, founder.root_secret_key
     if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key):
@@ -148,7 +148,7 @@ def misfit(founder: Founder, record: FormationRecord) -> str | None:
     return None
 
 
-def objection(founder: Founder, name: str, report: Report | None, trouble: str) -> str | None:
+def find_obstacle(founder: Founder, name: str, report: Report | None, trouble: str) -> str | None:
     """Return the reason why a cluster cannot be formed with ``name`` now, or None.
 
     ``report`` is None while that node is not connected, and ``trouble`` then says why.
@@ -157,9 +157,9 @@ def objection(founder: Founder, name: str, report: Report | None, trouble: str) 
     where = f"waiting for {name} at {seed.address}"
     if report is None:
         return f"{where}: {trouble}"
-    stand = report.stand
-    if stand.phase is Phase.FORMED and stand.promise is not None:
-        cluster = stand.promise.cluster_id.hex()
+    state = report.state
+    if state.phase is Phase.FORMED and state.promise is not None:
+        cluster = state.promise.cluster_id.hex()
         return (
             f"{name} at {seed.address} belongs to cluster {cluster}: waiting for its notice to "
             "join it (a damaged node sends none: in that case, start the other members)"

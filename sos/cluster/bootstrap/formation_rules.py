@@ -38,7 +38,7 @@ class Promise:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stand:
+class FormationState:
     """A node's formation state. ``promise`` is None while it is empty, and is kept once formed."""
 
     node: NodeId
@@ -58,7 +58,9 @@ def name_of(node: NodeId) -> str:
     return node.partition("@")[0]
 
 
-def round_to_propose(own: Stand, names: Sequence[str], seen: Mapping[str, Stand]) -> int | None:
+def round_to_propose(
+    own: FormationState, names: Sequence[str], seen: Mapping[str, FormationState]
+) -> int | None:
     """Return the round that this node may propose now, or None.
 
     ``names`` is the seed list, and ``seen`` has the states of the connected peers. Only the first
@@ -72,11 +74,15 @@ def round_to_propose(own: Stand, names: Sequence[str], seen: Mapping[str, Stand]
         return None
     if own.promise is not None and not names_lost_incarnation(own.promise, own, seen):
         return None
-    return 1 + max(own.round_number, *(stand.round_number for stand in seen.values()), 0)
+    return 1 + max(own.round_number, *(state.round_number for state in seen.values()), 0)
 
 
 def may_prepare(
-    own: Stand, names: Sequence[str], seen: Mapping[str, Stand], proposer: NodeId, offer: Promise
+    own: FormationState,
+    names: Sequence[str],
+    seen: Mapping[str, FormationState],
+    proposer: NodeId,
+    offer: Promise,
 ) -> bool:
     """Whether to promise ``offer`` to ``proposer``. Also True if it is already promised.
 
@@ -89,7 +95,7 @@ def may_prepare(
     if sorted(map(name_of, offer.nodes)) != sorted(names):
         return False
     if own.promise is None:
-        return all(stand.phase is not Phase.FORMED for stand in seen.values())
+        return all(state.phase is not Phase.FORMED for state in seen.values())
     if own.promise == offer:
         return True
     return (
@@ -99,7 +105,7 @@ def may_prepare(
     )
 
 
-def may_form(own: Stand, seen: Mapping[str, Stand]) -> bool:
+def may_form(own: FormationState, seen: Mapping[str, FormationState]) -> bool:
     """Whether every node in this node's promise has made the same promise."""
     if own.phase is not Phase.PREPARED or own.promise is None:
         return False
@@ -107,7 +113,7 @@ def may_form(own: Stand, seen: Mapping[str, Stand]) -> bool:
     return all(has_promised(seen.get(name_of(node)), node, own.promise) for node in others)
 
 
-def may_adopt(own: Stand, formed: Promise) -> bool:
+def may_adopt(own: FormationState, formed: Promise) -> bool:
     """Whether a prepared node may become formed because a peer formed with the list ``formed``.
 
     An empty node is a wiped or new member, which ``may_join`` covers.
@@ -115,7 +121,7 @@ def may_adopt(own: Stand, formed: Promise) -> bool:
     return own.phase is Phase.PREPARED and own.node in formed.nodes
 
 
-def may_join(own: Stand, formed: Promise, seen: Mapping[str, Stand]) -> bool:
+def may_join(own: FormationState, formed: Promise, seen: Mapping[str, FormationState]) -> bool:
     """Whether to adopt a formed peer's cluster without being one of its founding members.
 
     Such a node counts toward no quorum until a member list names it. An empty node may always join.
@@ -128,10 +134,10 @@ def may_join(own: Stand, formed: Promise, seen: Mapping[str, Stand]) -> bool:
     if promise is None:
         return True
     is_formed = any(
-        stand.phase is Phase.FORMED
-        and stand.promise is not None
-        and stand.promise.cluster_id == promise.cluster_id
-        for stand in seen.values()
+        state.phase is Phase.FORMED
+        and state.promise is not None
+        and state.promise.cluster_id == promise.cluster_id
+        for state in seen.values()
     )
     return (
         promise.cluster_id != formed.cluster_id
@@ -140,27 +146,31 @@ def may_join(own: Stand, formed: Promise, seen: Mapping[str, Stand]) -> bool:
     )
 
 
-def has_promised(stand: Stand | None, node: NodeId, promise: Promise) -> bool:
-    """Whether ``stand`` shows that ``node`` made ``promise``.
+def has_promised(state: FormationState | None, node: NodeId, promise: Promise) -> bool:
+    """Whether ``state`` shows that ``node`` made ``promise``.
 
     A formed node does not keep its round number, but the cluster id is unique to the round.
     """
-    if stand is None or stand.node != node or stand.promise is None:
+    if state is None or state.node != node or state.promise is None:
         return False
-    if stand.phase is Phase.FORMED:
-        return (stand.promise.cluster_id, stand.promise.nodes) == (
+    if state.phase is Phase.FORMED:
+        return (state.promise.cluster_id, state.promise.nodes) == (
             promise.cluster_id,
             promise.nodes,
         )
-    return stand.promise == promise
+    return state.promise == promise
 
 
-def _all_answer_unformed(own: Stand, names: Sequence[str], seen: Mapping[str, Stand]) -> bool:
+def _all_answer_unformed(
+    own: FormationState, names: Sequence[str], seen: Mapping[str, FormationState]
+) -> bool:
     others = (seen.get(name) for name in names if name != name_of(own.node))
-    return all(stand is not None and stand.phase is not Phase.FORMED for stand in others)
+    return all(state is not None and state.phase is not Phase.FORMED for state in others)
 
 
-def names_lost_incarnation(promise: Promise, own: Stand, seen: Mapping[str, Stand]) -> bool:
+def names_lost_incarnation(
+    promise: Promise, own: FormationState, seen: Mapping[str, FormationState]
+) -> bool:
     """Whether a node in ``promise`` has been replaced by a new incarnation of the same name."""
-    present = {name_of(own.node): own.node} | {name: stand.node for name, stand in seen.items()}
+    present = {name_of(own.node): own.node} | {name: state.node for name, state in seen.items()}
     return any(present.get(name_of(node), node) != node for node in promise.nodes)

@@ -32,7 +32,7 @@ from sos.cluster.bootstrap.identity_file import (
     Formed,
     Identity,
     Prepared,
-    Returned,
+    PreviousIncarnation,
     encode_identity,
     parse_identity,
 )
@@ -53,7 +53,7 @@ __all__ = [
     "FoundIdentity",
     "Identity",
     "Prepared",
-    "Returned",
+    "PreviousIncarnation",
     "any_mark",
     "damaged_words",
     "knows_more_words",
@@ -77,7 +77,7 @@ class _PendingSuccessor:
     """The state of a successor that is not durable yet. ``old`` is None if it is unreadable."""
 
     old: Identity | None
-    returned: Returned
+    returned: PreviousIncarnation
 
 
 class DataDirectory:
@@ -168,7 +168,7 @@ class DataDirectory:
             old = None if found is None else found.identity
         except StartRefused:
             old = None
-        returned = Returned(
+        returned = PreviousIncarnation(
             incarnation=old.incarnation if old is not None else any_mark(disk, path),
             was_formed=old is None or _was_formed(old.formation),
             quarantine="",
@@ -407,7 +407,7 @@ class DataDirectory:
         except OSError as error:
             raise _io_error(self._path, error) from error
 
-    def _keep(self, name: str, returned: Returned) -> bool:
+    def _keep(self, name: str, returned: PreviousIncarnation) -> bool:
         """Quarantine an old part. Returns True instead for the old incarnation's blobs, which
         stay.
         """

@@ -19,7 +19,7 @@ _VERSION_LEFT_BEHIND: Final = 3
 
 
 @value()
-class Returned:
+class PreviousIncarnation:
     """What a wiped member was before it got its new incarnation.
 
     - ``incarnation`` is the old incarnation, or "" if unknown.
@@ -40,7 +40,7 @@ class Returned:
 class Empty:
     """This incarnation has promised nothing yet."""
 
-    returned: Returned | None = None
+    returned: PreviousIncarnation | None = None
 
 
 @value()
@@ -146,7 +146,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
     formation: Formation = Empty()
     if document["state"] == "empty" and "returned" in document:
         formation = Empty(
-            returned=Returned(
+            returned=PreviousIncarnation(
                 incarnation=document["returned"],
                 was_formed=bool(document["returned_formed"]),
                 quarantine=document["quarantine"],

@@ -55,7 +55,7 @@ class PeerBoots:
             return
         self._remember({**self._boots, peer: boot})
 
-    def begin_anew(self, boots: Mapping[NodeId, int]) -> None:
+    def reset(self, boots: Mapping[NodeId, int]) -> None:
         """Keep ``boots`` and reset every other known peer to 0. Raises: FatalStop."""
         known = {**dict.fromkeys(self._boots, 0), **boots}
         if known != self._boots:
@@ -78,7 +78,7 @@ def forget_starts(disk: Disk, directory: str) -> None:
     A new incarnation does this, and so does `sos recover`, which accepts the survivors in their
     current state.
     """
-    PeerBoots.load(disk, directory).begin_anew({})
+    PeerBoots.load(disk, directory).reset({})
 
 
 def encode_boots(boots: Mapping[NodeId, int]) -> bytes:

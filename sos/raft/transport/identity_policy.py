@@ -49,7 +49,7 @@ class IdentityPolicy:
         self.members: frozenset[NodeId] = frozenset()
         self.removed: frozenset[NodeId] = frozenset()
         self.is_serving = False
-        self.sought_by: Claim | None = None
+        self.dialed_by: Claim | None = None
         self.twin_seen_by: set[str] = set()
         self.outlived_by: dict[NodeId, RefusalCode] = {}
         # When each peer first refused this node as a duplicate.
@@ -78,7 +78,7 @@ class IdentityPolicy:
     ) -> Refusal | None:
         """Return the refusal to send for a peer's claim, or None if the rules accept it."""
         if claim.cluster_id is not None and claim.wanted in (ANY_NAME, self.identity.name):
-            self.sought_by = claim
+            self.dialed_by = claim
         refusal = check_peer(
             self.identity,
             self._session,
@@ -104,7 +104,7 @@ class IdentityPolicy:
 
     def reset_boots(self, claims: Collection[Claim]) -> None:
         """Forget all boot numbers except those in ``claims``."""
-        self._boots.begin_anew({claim.node: claim.boot for claim in claims})
+        self._boots.reset({claim.node: claim.boot for claim in claims})
 
     def take_refusal(self, refusal: Refusal) -> Ended:
         """Record what a peer's refusal says about this node, and return the reason to close."""

@@ -114,9 +114,9 @@ class NodeTransport:
         return self._policy.identity
 
     @property
-    def sought_by(self) -> Claim | None:
+    def dialed_by(self) -> Claim | None:
         """The claim of the last formed node that dialed this one, accepted or not."""
-        return self._policy.sought_by
+        return self._policy.dialed_by
 
     @property
     def twin_seen_by(self) -> set[str]:

@@ -17,7 +17,7 @@ from sos.raft import follower, membership, snapshot
 from sos.raft import node as node_module
 from sos.raft.api import LogView, Refused, RefusedReason
 from sos.raft.election import Election
-from sos.raft.engine import SosRaft
+from sos.raft.engine import RaftEngine
 from sos.raft.follower import Follower, Fresh, Rejected, Verdict, check_append
 from sos.raft.log.format import Vote
 from sos.raft.log.journal import FileJournal
@@ -139,10 +139,10 @@ def _votes_counted_twice(patch: pytest.MonkeyPatch) -> None:
 
 
 def _newer_term_unheard(patch: pytest.MonkeyPatch) -> None:
-    def adopt(self: SosRaft, node: str, term: int) -> None:
+    def adopt(self: RaftEngine, node: str, term: int) -> None:
         """Ignore the higher term. PySyncObj never reports one to a stale leader."""
 
-    patch.setattr(SosRaft, "adopt_term", adopt)
+    patch.setattr(RaftEngine, "adopt_term", adopt)
 
 
 def _no_pre_vote(patch: pytest.MonkeyPatch) -> None:
@@ -156,12 +156,12 @@ def _no_pre_vote(patch: pytest.MonkeyPatch) -> None:
 
 def _apply_again(patch: pytest.MonkeyPatch) -> None:
     """Replay the whole log after a restart, as PySyncObj does."""
-    plain = SosRaft.start_at
+    plain = RaftEngine.start_at
 
-    def start_at(self: SosRaft, applied_index: int, commit_index: int) -> None:
+    def start_at(self: RaftEngine, applied_index: int, commit_index: int) -> None:
         plain(self, 1 if applied_index == commit_index else applied_index, commit_index)
 
-    patch.setattr(SosRaft, "start_at", start_at)
+    patch.setattr(RaftEngine, "start_at", start_at)
 
 
 def _install_over_log(patch: pytest.MonkeyPatch) -> None:
@@ -175,13 +175,13 @@ def _install_over_log(patch: pytest.MonkeyPatch) -> None:
 
 def _install_before_term(patch: pytest.MonkeyPatch) -> None:
     """Install a snapshot from a newer term without updating the vote file."""
-    plain = SosRaft.adopt_term
+    plain = RaftEngine.adopt_term
 
     def adopt(self: Any, peer: str, term: int) -> None:
         if peer != self.selfNode.id:
             plain(self, peer, term)
 
-    patch.setattr(SosRaft, "adopt_term", adopt)
+    patch.setattr(RaftEngine, "adopt_term", adopt)
 
 
 def _lost_leadership_is_definite(patch: pytest.MonkeyPatch) -> None:
@@ -212,7 +212,7 @@ def _barrier_without_majority(patch: pytest.MonkeyPatch) -> None:
 
 
 def _barrier_before_own_term(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SosRaft, "own_term_committed", SosRaft.is_leader)
+    patch.setattr(RaftEngine, "own_term_committed", RaftEngine.is_leader)
 
 
 def _lists_unguarded(patch: pytest.MonkeyPatch) -> None:

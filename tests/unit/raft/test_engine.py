@@ -10,7 +10,7 @@ from pysyncobj import syncobj
 
 from sos.base.errors import StartRefused
 from sos.raft import engine
-from sos.raft.engine import PeerNode, SosRaft, check_library
+from sos.raft.engine import PeerNode, RaftEngine, check_library
 
 RAFT = Path(engine.__file__).parent
 
@@ -38,7 +38,7 @@ def test_a_missing_name_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_every_hook_overrides_a_name_of_the_library() -> None:
     """Each ``_SyncObj__`` method of the subclass exists in the library and is checked at start."""
-    hooks = [name for name in vars(SosRaft) if name.startswith("_SyncObj__")]
+    hooks = [name for name in vars(RaftEngine) if name.startswith("_SyncObj__")]
 
     assert len(hooks) >= 13
     assert all(hasattr(syncobj.SyncObj, name) for name in hooks)

@@ -17,12 +17,12 @@ from sos.cluster.bootstrap.formation_record import (
     Founder,
     agrees,
     check_seeds,
+    config_mismatch,
+    find_obstacle,
     make_record,
     member_nodes,
-    misfit,
-    objection,
 )
-from sos.cluster.bootstrap.formation_rules import Phase, Promise, Stand
+from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 from sos.config.loader import Seed, parse_address
 from sos.raft.messages import MessageRefused
 
@@ -50,21 +50,21 @@ NODES = tuple(map(_node, NAMES))
 PROMISE = Promise(round_number=1, cluster_id=b"c" * 16, nodes=NODES)
 
 
-def _empty(name: str, incarnation: int = 0) -> Stand:
-    return Stand(node=_node(name, incarnation), phase=Phase.EMPTY)
+def _empty(name: str, incarnation: int = 0) -> FormationState:
+    return FormationState(node=_node(name, incarnation), phase=Phase.EMPTY)
 
 
-def _prepared(name: str, promise: Promise = PROMISE) -> Stand:
-    return Stand(node=_node(name), phase=Phase.PREPARED, promise=promise)
+def _prepared(name: str, promise: Promise = PROMISE) -> FormationState:
+    return FormationState(node=_node(name), phase=Phase.PREPARED, promise=promise)
 
 
-def _formed(name: str, promise: Promise = PROMISE) -> Stand:
-    return Stand(node=_node(name), phase=Phase.FORMED, promise=promise)
+def _formed(name: str, promise: Promise = PROMISE) -> FormationState:
+    return FormationState(node=_node(name), phase=Phase.FORMED, promise=promise)
 
 
-def _report(stand: Stand, **changes: object) -> Report:
+def _report(state: FormationState, **changes: object) -> Report:
     report = Report(
-        stand=stand,
+        state=state,
         seeds=FOUNDER.seed_texts,
         blob_address="10.0.0.9:9301",
         s3_address="10.0.0.9:9000",
@@ -205,7 +205,7 @@ def test_given_keys_are_used_and_others_not_agreed_to() -> None:
 )
 def test_formation_obstacles_are_reported(report: Report | None, expected: str | None) -> None:
     """An obstacle names the peer, its address and the reason."""
-    obstacle = objection(FOUNDER, "n2", report, "not reachable")
+    obstacle = find_obstacle(FOUNDER, "n2", report, "not reachable")
     if expected is None:
         assert obstacle is None
     else:
@@ -240,7 +240,7 @@ OTHER = Promise(round_number=0, cluster_id=b"d" * 16, nodes=tuple(_node(n, 9) fo
         (
             _prepared("n3"),
             OTHER,
-            {"n1": Stand(node=_node("n1", 9), phase=Phase.FORMED, promise=OTHER)},
+            {"n1": FormationState(node=_node("n1", 9), phase=Phase.FORMED, promise=OTHER)},
             True,
         ),
         (_prepared("n3"), OTHER, {"n1": _empty("n1", 9), "n2": _formed("n2")}, False),
@@ -250,7 +250,7 @@ OTHER = Promise(round_number=0, cluster_id=b"d" * 16, nodes=tuple(_node(n, 9) fo
     ],
 )
 def test_which_nodes_may_join_a_formed_cluster(
-    own: Stand, formed: Promise, seen: dict[str, Stand], expected: bool
+    own: FormationState, formed: Promise, seen: dict[str, FormationState], expected: bool
 ) -> None:
     """P10, P16: an empty node joins, and a prepared one only once its promise cannot be kept."""
     assert rules.may_join(own, formed, seen) is expected
@@ -260,10 +260,10 @@ def test_a_configuration_that_differs_from_the_cluster_is_refused() -> None:
     """Root keys or a region that differ from the cluster's fail the start with a remedy."""
     reports = {name: _report(_empty(name)) for name in NAMES}
     record = make_record(FOUNDER, reports, ids=ManualIds(), created_ms=1)
-    assert misfit(FOUNDER, record) is None
+    assert config_mismatch(FOUNDER, record) is None
     keys = replace(FOUNDER, root_access_key="OTHER", root_secret_key="secret-of-somebody")
     region = replace(FOUNDER, region="eu-west-1")
     for founder, word in ((keys, "SOS_ROOT_ACCESS_KEY"), (region, "--region us-east-1")):
-        trouble = misfit(founder, record)
+        trouble = config_mismatch(founder, record)
         assert trouble is not None
         assert word in trouble

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from sos.cluster.bootstrap import formation_rules as rules
-from sos.cluster.bootstrap.formation_rules import Phase, Promise, Stand
+from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 
 NAMES = ("n1", "n2", "n3")
 
@@ -31,9 +31,9 @@ class World:
     quorum of two formed members has acknowledged a write.
     """
 
-    stands: tuple[Stand, ...]
+    stands: tuple[FormationState, ...]
     met: tuple[tuple[str, ...], ...]
-    reports: frozenset[tuple[Stand, tuple[str, ...]]]
+    reports: frozenset[tuple[FormationState, tuple[str, ...]]]
     offers: frozenset[tuple[str, Promise]] = frozenset()
     committed: frozenset[bytes] = frozenset()
     wipes_left: int = 1
@@ -41,12 +41,12 @@ class World:
 
 
 def _start(wipes: int, proposals: int) -> World:
-    stands = tuple(Stand(node=_node(name, 0), phase=Phase.EMPTY) for name in NAMES)
-    everybody = tuple(stand.node for stand in stands)
+    stands = tuple(FormationState(node=_node(name, 0), phase=Phase.EMPTY) for name in NAMES)
+    everybody = tuple(state.node for state in stands)
     return World(
         stands=stands,
         met=(everybody,) * len(NAMES),
-        reports=frozenset((stand, everybody) for stand in stands),
+        reports=frozenset((state, everybody) for state in stands),
         wipes_left=wipes,
         proposals_left=proposals,
     )
@@ -56,27 +56,27 @@ def _node(name: str, incarnation: int) -> str:
     return f"{name}@{incarnation:016x}"
 
 
-def _become(world: World, index: int, stand: Stand) -> World:
-    stands = (*world.stands[:index], stand, *world.stands[index + 1 :])
-    reports = world.reports | {(stand, world.met[index])}
+def _become(world: World, index: int, state: FormationState) -> World:
+    stands = (*world.stands[:index], state, *world.stands[index + 1 :])
+    reports = world.reports | {(state, world.met[index])}
     return replace(world, stands=stands, reports=reports)
 
 
-def _heard(world: World, index: int, at: int) -> list[Stand]:
+def _heard(world: World, index: int, at: int) -> list[FormationState]:
     """Return the reports that this node may have received from the incarnation that it met."""
     own = world.stands[index].node
     return [
-        stand
-        for stand, met in world.reports
-        if stand.node == world.met[index][at] and met[index] == own
+        state
+        for state, met in world.reports
+        if state.node == world.met[index][at] and met[index] == own
     ]
 
 
-def _views(world: World, index: int) -> Iterator[dict[str, Stand]]:
+def _views(world: World, index: int) -> Iterator[dict[str, FormationState]]:
     others = [at for at in range(len(NAMES)) if at != index]
     for choice in itertools.product(*([None, *_heard(world, index, at)] for at in others)):
         seen = zip((NAMES[at] for at in others), choice, strict=True)
-        yield {name: stand for name, stand in seen if stand is not None}
+        yield {name: state for name, state in seen if state is not None}
 
 
 def _steps(world: World) -> Iterator[tuple[str, World]]:
@@ -94,7 +94,7 @@ def _steps(world: World) -> Iterator[tuple[str, World]]:
                 promise = other.promise
                 if other.phase is not Phase.FORMED or promise is None:
                     continue
-                formed = Stand(node=own.node, phase=Phase.FORMED, promise=promise)
+                formed = FormationState(node=own.node, phase=Phase.FORMED, promise=promise)
                 if rules.may_adopt(own, promise):
                     yield f"{own.node} adopts", _become(world, index, formed)
                 elif any(rules.may_join(own, promise, seen) for seen in _views(world, index)):
@@ -102,9 +102,9 @@ def _steps(world: World) -> Iterator[tuple[str, World]]:
     yield from _commits(world)
 
 
-def _wiped(world: World, index: int, own: Stand) -> World:
+def _wiped(world: World, index: int, own: FormationState) -> World:
     incarnation = int(own.node.partition("@")[2], 16) + 1
-    empty = Stand(node=_node(NAMES[index], incarnation), phase=Phase.EMPTY)
+    empty = FormationState(node=_node(NAMES[index], incarnation), phase=Phase.EMPTY)
     met = (*world.met[:index], ("",) * len(NAMES), *world.met[index + 1 :])
     return _become(replace(world, met=met, wipes_left=world.wipes_left - 1), index, empty)
 
@@ -117,7 +117,7 @@ def _meet(world: World, one: int, other: int) -> World:
 
 
 def _steps_of(
-    world: World, index: int, own: Stand, seen: dict[str, Stand]
+    world: World, index: int, own: FormationState, seen: dict[str, FormationState]
 ) -> Iterator[tuple[str, World]]:
     number = rules.round_to_propose(own, NAMES, seen)
     if number is not None and world.proposals_left:
@@ -125,7 +125,9 @@ def _steps_of(
         offer = Promise(
             round_number=number, cluster_id=bytes([world.proposals_left] * 16), nodes=nodes
         )
-        prepared = _become(world, index, Stand(node=own.node, phase=Phase.PREPARED, promise=offer))
+        prepared = _become(
+            world, index, FormationState(node=own.node, phase=Phase.PREPARED, promise=offer)
+        )
         yield (
             f"{own.node} proposes {number}",
             replace(
@@ -138,8 +140,8 @@ def _steps_of(
         if proposer not in world.met[index] or own.promise == offer:
             continue
         if rules.may_prepare(own, NAMES, seen, proposer, offer):
-            stand = Stand(node=own.node, phase=Phase.PREPARED, promise=offer)
-            yield f"{own.node} prepares {offer.round_number}", _become(world, index, stand)
+            state = FormationState(node=own.node, phase=Phase.PREPARED, promise=offer)
+            yield f"{own.node} prepares {offer.round_number}", _become(world, index, state)
     if rules.may_form(own, seen):
         yield f"{own.node} forms", _become(world, index, replace(own, phase=Phase.FORMED))
 
@@ -270,7 +272,7 @@ def test_the_search_notices_a_promise_that_is_kept_for_ever(
 
 def test_the_search_notices_forming_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that forms without every promise can end up alone in its cluster."""
-    monkeypatch.setattr(rules, "has_promised", lambda stand, *_: stand is not None)
+    monkeypatch.setattr(rules, "has_promised", lambda state, *_: state is not None)
     _, violation = explore(wipes=1)
     assert violation is not None
 
@@ -278,4 +280,4 @@ def test_the_search_notices_forming_alone(monkeypatch: pytest.MonkeyPatch) -> No
 def test_an_empty_node_never_adopts() -> None:
     """An empty node that meets a formed one is wiped or new, and is not a founding member."""
     promise = Promise(round_number=1, cluster_id=b"c" * 16, nodes=("n1@" + "0" * 16,))
-    assert not rules.may_adopt(Stand(node="n1@" + "0" * 16, phase=Phase.EMPTY), promise)
+    assert not rules.may_adopt(FormationState(node="n1@" + "0" * 16, phase=Phase.EMPTY), promise)
