@@ -699,7 +699,7 @@ def test_a_fetched_copy_that_the_log_has_overtaken_is_refused(decision: InstallD
     assert bed.world.wait_for(lambda: _raft(leader).commit_index > before, 1.0, step_s=0.0001)
     near.paused = decision is InstallDecision.RAISE_COMMIT
     bed.world.run_for(0.1)
-    near._need_snapshot(leader.name, before)
+    near.on_need_snapshot(leader.name, before)
     bed.world.run_for(0.2)
 
     assert bed.world.counts[f"snapshot_{decision.value}"] == 1
