@@ -1,8 +1,8 @@
-"""Scenarios of `bench.py` in which nodes come, go, catch up and stall while clients go on: `resync`, `members`, `stalled`.
+"""The ``resync``, ``members`` and ``stalled`` scenarios of ``bench.py``.
 
-The foreground is paced, for it stands for clients and not for the limit of the machine: each of its connections sends a
-request every ``_EVERY_S``, PUT and GET of 4 KiB in turn, and waits for the answer. A request that is late begins the next
-one at once, so none is left out of the percentiles.
+Nodes join, leave, catch up or stall under a fixed client load that does not saturate the machine.
+Each connection alternates 4 KiB PUTs and GETs, one every ``_EVERY_S``. After a late response the
+next request starts at once, so the percentiles omit no request.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ KIB: Final = 1024
 MIB: Final = 1024 * KIB
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 _EVERY_S: Final = 0.02
-_LARGE_EVERY_S: Final = 0.6  # 16 MiB: so few that p99 is the slowest one
+_LARGE_EVERY_S: Final = 0.6  # With so few 16 MiB requests, p99 is the slowest one.
 _CONNECTIONS: Final = 4
 _BEFORE_S: Final = 10.0
-_ROUNDS: Final = 5  # one return, or one newcomer, has too few requests for a steady p99
-_MEMORY: Final = Path("/dev/shm")  # a disk that nobody else syncs
+_ROUNDS: Final = 5  # A single round has too few samples for a steady result.
+_MEMORY: Final = Path("/dev/shm")  # Stands in for a separate machine's disk.
 
 
 class Samples(Protocol):
-    """What is needed of ``bench.Figures``."""
+    """The part of ``bench.Figures`` that these scenarios need."""
 
     def add(self, name: str, value: float, unit: str) -> None: ...
 
 
 @dataclass(slots=True)
 class _Latencies:
-    """Of one phase, in seconds. ``stolen_share``: how much of it the machine's host took; known at its end."""
+    """One phase's latencies in seconds. ``stolen_share`` is its steal time, set at its end."""
 
     put: list[float] = field(default_factory=list)
     get: list[float] = field(default_factory=list)
@@ -59,7 +59,7 @@ class _Latencies:
 
 
 class Foreground:
-    """Clients that go on whatever the cluster does."""
+    """A client load that continues whatever happens to the cluster."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class Foreground:
     async def _until_answered(
         self, client: Connection, method: str, path: str, phase: _Latencies
     ) -> None:
-        """As an S3 client's ordinary retry: a lost connection or a 5xx is tried again, at most three times."""
+        """Send a request, retrying up to three times on failure as an S3 client would."""
         for attempt in range(4):
             try:
                 answer = await client.request(
@@ -120,15 +120,15 @@ class Foreground:
             await asyncio.sleep(0.1 * 2**attempt)
         phase.failed += 1
 
-    async def calm_phase(self) -> _Latencies:
-        """What clients see while nothing happens, and the beginning of what comes next."""
+    async def baseline_phase(self) -> _Latencies:
+        """Measure the latencies of an undisturbed cluster, then begin the next phase."""
         await asyncio.sleep(1.0)
         self.begin_phase()
         await asyncio.sleep(_BEFORE_S)
         return self.begin_phase()
 
     def begin_phase(self) -> _Latencies:
-        """What follows is counted apart; the figures of what was before."""
+        """Begin a new phase, and return the latencies of the previous one."""
         before, self.phase = self.phase, _Latencies()
         before.stolen_share, self._steal = self._steal.share(), StealTime()
         return before
@@ -168,10 +168,10 @@ def _row(cluster: Cluster, name: str) -> dict[str, Any] | None:
     return next((row for row in rows if row["name"] == name), None)
 
 
-def _jobs(nodes: Iterable[TestNode], since: dict[str, int]) -> list[dict[str, Any]]:
-    """Log entries of ended and begun resyncs, as the leaders wrote them after the offsets ``since``, which move on.
+def _resync_events(nodes: Iterable[TestNode], since: dict[str, int]) -> list[dict[str, Any]]:
+    """Return the resync log events after the offsets in ``since``, and advance the offsets.
 
-    Each line is read once: this runs in the loop of the clients whose waits are measured.
+    Each line is read only once, because this shares the event loop with the client load.
     """
     found: list[dict[str, Any]] = []
     for node in nodes:
@@ -183,30 +183,29 @@ def _jobs(nodes: Iterable[TestNode], since: dict[str, int]) -> list[dict[str, An
     return found
 
 
-async def _back(
-    cluster: Cluster, victim: TestNode, load: Foreground, *, is_apart: bool
-) -> tuple[dict[str, Any], _Latencies]:
-    """Start a node; the ended full resync with its seconds, and the foreground's latencies while it ran."""
+async def _restart_and_resync(
+    cluster: Cluster, victim: TestNode, *, is_separate: bool
+) -> dict[str, Any]:
+    """Start ``victim``, and return the log event of its full resync with its duration."""
     since = {node.name: node.log_path.stat().st_size for node in cluster.nodes}
     survivors = [node for node in cluster.nodes if node is not victim]
     cluster.start_node(victim)
-    if is_apart:
-        _yield_to_others(victim)
+    if is_separate:
+        _set_idle_priority(victim)
     begun: float | None = None
     end = time.perf_counter() + 600
     while time.perf_counter() < end:
         entries = [
             e
-            for e in _jobs(survivors, since)
+            for e in _resync_events(survivors, since)
             if str(e.get("member", "")).startswith(f"{victim.name}@")
         ]
         events = {e["event"] for e in entries}
         if begun is None and "core.resync.started" in events:
             begun = time.perf_counter()
-            load.begin_phase()
         done = [e for e in entries if e["event"] == "core.resync.done" and e["full"]]
         if begun is not None and done:
-            return {**done[0], "seconds": time.perf_counter() - begun}, load.begin_phase()
+            return {**done[0], "seconds": time.perf_counter() - begun}
         await asyncio.sleep(0.02)
     raise AssertionError(f"{victim.name} is not back")
 
@@ -218,7 +217,7 @@ def _add_rate(figures: Samples, name: str, done: dict[str, Any], total: int) -> 
 
 
 async def _follower(cluster: Cluster) -> tuple[TestNode, list[TestNode]]:
-    """One that does not lead, and the others."""
+    """Return a follower and the other nodes."""
     leader = await asyncio.to_thread(cluster.leader)
     found = next(node for node in cluster.nodes if node is not leader)
     return found, [node for node in cluster.nodes if node is not found]
@@ -231,54 +230,46 @@ async def _make_bucket(node: TestNode, path: str) -> None:
 
 
 async def measure_resync(figures: Samples, directory: Path, scale: float) -> None:
-    """A node is away while blobs are written, and gets them: how fast, and what clients notice; a few times.
+    """Measure how fast a restarted node pulls the blobs that it missed, without and with clients.
 
-    First on the disk and the processors of the other two, then as on a machine of its own (see ``measure_members``).
-    Each time in a new cluster below ``directory``: the blobs of earlier rounds would be compared, too. Clients are held
-    against the time before the return, so what the third node does for them counts as a cost of the copies; and against
-    the time after it, where it does not.
+    The node first shares disk and CPUs with the others, then simulates a separate machine (see
+    ``measure_members``). Each round uses a new cluster under ``directory``, because earlier rounds'
+    blobs would lengthen the comparison.
     """
     sizes = (
         ("16 MiB", 16 * MIB, max(4, int(64 * scale))),
         ("64 KiB", 64 * KIB, max(100, int(5000 * scale))),
     )
-    for is_apart in (False, True) if _MEMORY.is_dir() else (False,):
+    for is_separate in (False, True) if _MEMORY.is_dir() else (False,):
         for (size, size_bytes, total), number in product(sizes, range(1 + _ROUNDS)):
             name = f"resync of {size} blobs{' to another machine' if is_apart else ''}"
-            async with _one_away(directory, is_apart=is_apart) as cluster:
+            async with _cluster_with_node_down(directory, is_separate=is_separate) as cluster:
                 *others, victim = cluster.nodes
                 await _make_bucket(others[0], "/benchresync")
                 await _write(others, "/benchresync/missed", size_bytes=size_bytes, total=total)
-                # What earlier rounds left to write must not pass for calm: it would flatter the copies.
+                # Flush earlier rounds' writes, so that they do not compete with the resync.
                 await asyncio.to_thread(os.sync)
-                load = Foreground(others, "/benchresync")
                 if number == 0:
-                    done, _ = await _back(cluster, victim, load, is_apart=is_apart)
+                    done = await _restart_and_resync(cluster, victim, is_separate=is_separate)
                     _add_rate(figures, f"{name}, no clients", done, total)
                     continue
-                async with load.running():
-                    before = await load.calm_phase()
-                    done, during = await _back(cluster, victim, load, is_apart=is_apart)
-                    await asyncio.to_thread(os.sync)
-                    after = await load.calm_phase()
+                async with Foreground(others, "/benchresync").running() as load:
+                    done = await _restart_and_resync(cluster, victim, is_separate=is_separate)
                 _add_rate(figures, name, done, total)
-                _compare(figures, name, before, during)
-                for method in ("PUT", "GET"):
-                    times = during.p99_ms(method) / after.p99_ms(method)
-                    figures.add(f"{name}: {method} p99 meanwhile, times that after", times, "x")
+                figures.add(f"{name}: requests failed for good", load.phase.failed, "")
 
 
 @asynccontextmanager
-async def _one_away(directory: Path, *, is_apart: bool) -> AsyncIterator[Cluster]:
-    """A new cluster whose last node was killed; ``is_apart``: that one has its files in memory.
+async def _cluster_with_node_down(directory: Path, *, is_separate: bool) -> AsyncIterator[Cluster]:
+    """Yield a new cluster whose last node was killed. With ``is_separate``, its files are in memory.
 
-    Its files on the disk stay, empty, until ``directory`` goes.
+    The cluster's files are emptied afterwards and removed together with ``directory``.
     """
     with ExitStack() as stack:
         home = tempfile.mkdtemp(prefix="resync-", dir=directory)
         stack.callback(_empty_files, Path(home))
         own = home
-        if is_apart:
+        if is_separate:
             own = stack.enter_context(tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY))
         cluster = stack.enter_context(Cluster(Path(home), test_mode=False))
         *others, victim = cluster.nodes
@@ -291,10 +282,11 @@ async def _one_away(directory: Path, *, is_apart: bool) -> AsyncIterator[Cluster
 
 
 def _empty_files(directory: Path) -> None:
-    """Give the space back, and keep the names: the next round would pay for the removal of this one's.
+    """Free the space but keep the files, because removing them would slow the next round.
 
-    For minutes, ext4 without a journal steps over each removed inode whenever it makes a file (``recently_deleted`` in
-    fs/ext4/ialloc.c); that doubled the processor time of storing a small blob.
+    For minutes after a removal, ext4 without a journal skips each removed inode whenever it creates
+    a file (``recently_deleted`` in fs/ext4/ialloc.c). That doubles the CPU time of storing a small
+    blob.
     """
     for path in directory.rglob("*"):
         if path.is_file():
@@ -302,10 +294,10 @@ def _empty_files(directory: Path) -> None:
 
 
 async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> None:
-    """A fourth node joins a cluster that holds data while clients go on, and leaves again; a few times.
+    """Repeatedly add and remove a fourth member of a cluster that has data and client load.
 
-    First as one would add it, on a machine of its own: its files in memory, and only the processor time that the others
-    leave. Then on the disk and the processors of the other three, where it also costs them what it does for itself.
+    The first rounds simulate a separate machine: the node has its files in memory and gets only
+    idle CPU time. In the later rounds it shares disk and CPUs with the other three.
     """
     others = list(cluster.nodes)
     await _make_bucket(others[0], "/benchmembers")
@@ -314,36 +306,36 @@ async def measure_members(figures: Samples, cluster: Cluster, scale: float) -> N
     for n in range(2 * _ROUNDS):
         new = cluster.new_node(f"n{len(others) + 1 + n}", join=others)
         if n >= _ROUNDS:
-            await _come_and_go(figures, cluster, others, new, "member on the same machine")
+            await _add_and_remove(figures, cluster, others, new, "member on the same machine")
         elif _MEMORY.is_dir():
             with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=_MEMORY) as directory:
                 new.data = Path(directory) / new.name
-                await _come_and_go(figures, cluster, others, new, "member", is_apart=True)
+                await _add_and_remove(figures, cluster, others, new, "member", is_separate=True)
         cluster.nodes.remove(new)
 
 
-async def _come_and_go(
+async def _add_and_remove(
     figures: Samples,
     cluster: Cluster,
     others: list[TestNode],
     new: TestNode,
-    who: str,
+    label: str,
     *,
-    is_apart: bool = False,
+    is_separate: bool = False,
 ) -> None:
     async with Foreground(others, "/benchmembers").running() as load:
-        before = await load.calm_phase()
+        before = await load.baseline_phase()
         start = time.perf_counter()
         cluster.start_node(new)
-        if is_apart:
-            _yield_to_others(new)
+        if is_separate:
+            _set_idle_priority(new)
         await _member(others[0], "add", f"{new.name}=127.0.0.1:{new.node_port}", "--wait", "120")
 
-        def is_whole() -> bool:
+        def is_in_sync() -> bool:
             row = _row(cluster, new.name)
             return row is not None and bool(row["voter"]) and bool(row["in_sync"])
 
-        await asyncio.to_thread(cluster.wait, is_whole, f"{new.name} is in sync", deadline_s=300)
+        await asyncio.to_thread(cluster.wait, is_in_sync, f"{new.name} is in sync", deadline_s=300)
         figures.add(f"{who} added: a voter and in sync after", time.perf_counter() - start, "s")
         _compare(figures, f"{who} added", before, load.begin_phase())
         start = time.perf_counter()
@@ -355,14 +347,14 @@ async def _come_and_go(
     new.process = None
 
 
-def _yield_to_others(node: TestNode) -> None:
-    """Give a node that just began, and all processes that it makes, the processor time that nobody else wants."""
+def _set_idle_priority(node: TestNode) -> None:
+    """Restrict a just-started node and its future child processes to idle CPU time."""
     assert node.process is not None
     os.sched_setscheduler(node.process.pid, os.SCHED_IDLE, os.sched_param(0))
 
 
 async def measure_stalled(figures: Samples, cluster: Cluster) -> None:
-    """The disk of a follower takes 200 ms longer for each sync: what clients of the other nodes notice."""
+    """Measure client latency on the other nodes while a follower's fsyncs take 200 ms longer."""
     stalled, others = await _follower(cluster)
     await _make_bucket(others[0], "/benchstalled")
     for body, body_bytes, every_s in (
@@ -372,9 +364,9 @@ async def measure_stalled(figures: Samples, cluster: Cluster) -> None:
     ):
         load = Foreground(others, "/benchstalled", body_bytes=body_bytes, every_s=every_s)
         async with load.running():
-            # The tracer stops the node at each system call and takes a core for that: so it does before, too.
+            # Tracing itself costs CPU, so the baseline is traced too.
             async with _syncs_delayed(stalled, microseconds=1):
-                before = await load.calm_phase()
+                before = await load.baseline_phase()
             async with _syncs_delayed(stalled, microseconds=200_000):
                 load.begin_phase()
                 await asyncio.sleep(_BEFORE_S)
@@ -385,7 +377,7 @@ async def measure_stalled(figures: Samples, cluster: Cluster) -> None:
 
 @asynccontextmanager
 async def _syncs_delayed(node: TestNode, *, microseconds: int) -> AsyncIterator[None]:
-    """Every sync of every process of ``node`` takes so much longer meanwhile."""
+    """Delay every fsync of every process of ``node`` during the block."""
     with ExitStack() as stack:
         for pid in node.children().values():
             injection = injected(pid, f"fdatasync,fsync:delay_enter={microseconds}")
@@ -397,7 +389,7 @@ async def _syncs_delayed(node: TestNode, *, microseconds: int) -> AsyncIterator[
 
 
 async def _member(node: TestNode, *arguments: str) -> None:
-    """`sos member ...` to its end."""
+    """Run ``sos member`` and assert that it succeeds."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "sos", "member", *arguments),
         *("--admin", f"127.0.0.1:{node.admin_port}"),
@@ -405,5 +397,5 @@ async def _member(node: TestNode, *arguments: str) -> None:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
-    told, _ = await asyncio.wait_for(process.communicate(), 300)
-    assert process.returncode == 0, told.decode(errors="replace")
+    output, _ = await asyncio.wait_for(process.communicate(), 300)
+    assert process.returncode == 0, output.decode(errors="replace")

@@ -1,4 +1,4 @@
-"""Scenarios of `bench.py` about parts, versions and many keys: each beside the plain way of the same, in the same run."""
+"""The multipart, versioning and listing scenarios of ``bench.py``, each with its baseline."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _CONNECTIONS: Final = 16
 
 
 class Samples(Protocol):
-    """What is needed of ``bench.Figures``."""
+    """The part of ``bench.Figures`` that these scenarios need."""
 
     def add(self, name: str, value: float, unit: str) -> None: ...
 
 
 class _Clients:
-    """Connections to all nodes in turn."""
+    """Connections that are spread evenly over the nodes."""
 
     def __init__(self, cluster: Cluster, count: int = _CONNECTIONS) -> None:
         ports = [node.s3_port for node in cluster.nodes]
@@ -49,7 +49,7 @@ class _Clients:
         return answer
 
     async def each(self, count: int, work: Callable[[int, int], Awaitable[object]]) -> float:
-        """``count`` calls over all connections; seconds."""
+        """Spread ``count`` calls over all connections, and return the seconds taken."""
         following = iter(range(count))
 
         async def loop(connection: int) -> None:
@@ -66,7 +66,7 @@ class _Clients:
 
 
 async def measure_multipart(figures: Samples, cluster: Cluster, scale: float) -> None:
-    """1 GiB in parts of 16 MiB, beside eight plain PUTs of an eighth each; four connections."""
+    """Compare 1 GiB in 16 MiB parts with eight plain PUTs, over four connections."""
     total = max(128 * MIB, int(1024 * MIB * scale)) // (8 * _PART) * 8 * _PART
     clients = _Clients(cluster, 4)
     eighth, part = os.urandom(total // 8), os.urandom(_PART)
@@ -128,7 +128,7 @@ async def _fill(clients: _Clients, bucket: str, names: list[str], body: bytes) -
 async def _list(
     clients: _Clients, bucket: str, query: str, marker: Callable[[bytes], str]
 ) -> float:
-    """All pages; seconds."""
+    """List all pages, and return the seconds taken."""
     start, more = time.perf_counter(), ""
     for _ in range(10_000):
         page = (await clients.ask(0, "GET", f"/{bucket}", query=query + more)).body
@@ -153,7 +153,7 @@ def _after_version(page: bytes) -> str:
 
 
 async def measure_versions(figures: Samples, cluster: Cluster, scale: float) -> None:
-    """Versioned PUTs beside plain ones, and both listings of both buckets."""
+    """Compare versioned with unversioned PUTs, and both kinds of listing on both buckets."""
     count = max(2000, int(10_000 * scale))
     clients = _Clients(cluster)
     names = [f"k{n:07d}" for n in range(count)]
@@ -162,7 +162,8 @@ async def measure_versions(figures: Samples, cluster: Cluster, scale: float) -> 
     document = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     await clients.ask(0, "PUT", "/benchversioned", query="versioning", body=document)
     seconds = dict.fromkeys(("benchplain", "benchversioned"), 0.0)
-    for start in range(0, count, 1000):  # in turn, so that both see the same machine
+    # Alternate, so that both buckets see the same machine load.
+    for start in range(0, count, 1000):
         for bucket in seconds:
             seconds[bucket] += await _fill(
                 clients, bucket, names[start : start + 1000], b"x" * 4096
@@ -182,9 +183,9 @@ async def measure_versions(figures: Samples, cluster: Cluster, scale: float) -> 
 
 
 def measure_proof(body: bytes, count: int = 2000) -> float:
-    """Microseconds of CPU to prove one signed PUT: its signature, and SHA-256, MD5 and CRC64NVME of ``body``.
+    """Return the CPU microseconds to verify a PUT's signature, SHA-256, MD5 and CRC64NVME.
 
-    The functions are those of a gateway, called here on heads that were parsed before.
+    This calls the gateway's own functions on request heads that are already parsed.
     """
     payload = hashlib.sha256(body).hexdigest()
     heads = []
@@ -213,9 +214,10 @@ def measure_proof(body: bytes, count: int = 2000) -> float:
 
 
 def fill_store(endpoint: Endpoint, bucket: str, names: Iterable[str]) -> None:
-    """Rows of empty objects as PutObject leaves them, without a log: a million takes seconds. In the endpoint's thread.
+    """Write rows of empty objects directly to the store, which takes seconds for a million.
 
-    The bucket holds one object, whose row is taken; its counts and the catalog's sum of all rows are not kept.
+    This must run in the endpoint's thread. The row of the bucket's one object is the template. The
+    bucket's counters and the catalog's checksum are not updated.
     """
     store = endpoint.store
     with store.view() as view:
@@ -233,9 +235,9 @@ def fill_store(endpoint: Endpoint, bucket: str, names: Iterable[str]) -> None:
 
 
 async def measure_million(figures: Samples, directory: Path, scale: float) -> None:
-    """A delimiter listing over 1,000,000 keys in 1,000 prefixes: one endpoint in this process, asked over HTTP.
+    """Measure delimiter listings over 1,000,000 keys in 1,000 prefixes, over HTTP.
 
-    Handlers, rules of listings and catalog are those of a node; there is no second node and no read barrier.
+    The in-process endpoint has a node's handlers and catalog, but no peers and no read barrier.
     """
     with serve(directory / "million") as endpoint:
         keys = Credentials(access_key=ACCESS_KEY, secret_key=SECRET_KEY)
@@ -266,7 +268,7 @@ async def measure_million(figures: Samples, directory: Path, scale: float) -> No
 
 
 async def measure_many(figures: Samples, cluster: Cluster, scale: float) -> None:
-    """A delimiter listing over 1,000 prefixes, first page and later ones; then DeleteObjects of 1,000 keys each."""
+    """Measure delimiter listings over 1,000 prefixes, then DeleteObjects of 1,000 keys each."""
     each = max(10, int(100 * scale))
     clients = _Clients(cluster)
     await clients.ask(0, "PUT", "/benchmany")

@@ -1,4 +1,4 @@
-"""What the host of a virtual machine does to times that are measured in it. Needs nothing but Python."""
+"""Reduces and measures a hypervisor's effect on timings. Uses only the standard library."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-_WAKE_UP_LIMIT: Final = Path("/dev/cpu_dma_latency")  # microseconds, for as long as it is open
+# Limits wake-up latency, in microseconds, while the file is open.
+_WAKE_UP_LIMIT: Final = Path("/dev/cpu_dma_latency")
 
 
 @contextmanager
 def cores_awake() -> Iterator[None]:
-    """Idle cores poll instead of halting, if this user may ask for that (Linux: "PM Quality Of Service Interface").
+    """Make idle cores poll instead of halting, if permitted (Linux PM QoS interface).
 
-    A virtual core that halted waits for its host at each wake-up. On a busy host that doubled p99 of a calm cluster, and
-    whatever was held against it looked harmless.
+    A halted virtual core waits for its host at each wake-up. On a busy host that doubles the
+    baseline p99, which hides regressions.
     """
     with ExitStack() as stack:
         with suppress(OSError):
@@ -28,13 +29,13 @@ def cores_awake() -> Iterator[None]:
 
 
 class StealTime:
-    """Time in which a core had work and the host ran something else (proc_stat(5): steal)."""
+    """Measures the time in which a runnable core waited for the host (steal in proc_stat(5))."""
 
     def __init__(self) -> None:
         self._began_s, self._stolen_s = time.monotonic(), _stolen_s()
 
     def share(self) -> float:
-        """Of all cores' time since this was made, 0 to 1."""
+        """Return the stolen share of all cores' time since construction, from 0 to 1."""
         stolen_s = (_stolen_s() - self._stolen_s) / (os.cpu_count() or 1)
         return stolen_s / (time.monotonic() - self._began_s)
 

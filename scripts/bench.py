@@ -1,11 +1,12 @@
-"""How fast is SOS here? Prints figures beside baselines taken in the same run, for this machine is noisy.
+"""Measure SOS on this machine, beside baselines from the same run to cancel out noise.
 
-    python3 scripts/bench.py                        all scenarios, five runs each, median and worst
-    python3 scripts/bench.py --only put4k get4k     some scenarios
-    python3 scripts/bench.py --runs 1 --json F      once; figures also as JSON
+    python3 scripts/bench.py                     all scenarios, five runs, median and worst
+    python3 scripts/bench.py --only put4k get4k  selected scenarios
+    python3 scripts/bench.py --runs 1 --json F   one run, also written as JSON
 
-Three nodes on loopback from the real command line, all syncs on, and one client process with keep-alive sockets and
-signed requests over distinct keys whose answers are checked. All of it shares this machine's cores.
+Three nodes run on loopback, started from the real command line with all syncs enabled. One client
+process sends signed requests for distinct keys over keep-alive connections and checks the
+responses. Everything shares this machine's cores.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from _environment import ROOT, run_inside, say
 
 KIB = 1024
 MIB = 1024 * KIB
-_COPIES = 72  # files of the baseline for large objects
+_COPIES = 72  # The number of files in the baseline for large objects.
 
 
 @dataclass(slots=True)
@@ -54,7 +55,7 @@ class Figures:
 async def _closed_loop(
     connections: int, count: int, work: Callable[[int, int], Awaitable[None]]
 ) -> tuple[float, list[float]]:
-    """``count`` calls spread over ``connections`` loops that each wait for their answer: (seconds, latencies)."""
+    """Spread ``count`` calls over ``connections`` closed loops. Return (seconds, latencies)."""
     latencies: list[float] = []
     following = iter(range(count))
 
@@ -74,7 +75,7 @@ def _percentile(ordered: list[float], share: float) -> float:
 
 
 class Bench:
-    """Scenarios over one running cluster. ``ports``: the S3 port of each node; ``cpu_s``: what its processes used."""
+    """Scenarios on a running cluster, given its S3 ``ports`` and its CPU time (``cpu_s``)."""
 
     def __init__(
         self,
@@ -125,7 +126,7 @@ class Bench:
             )
             assert expect(answer), f"{name}: {answer.status} {answer.body[:300]!r}"
 
-        for client in clients:  # connect first: the figure is of requests
+        for client in clients:  # Connect first, to measure only requests.
             await client.request("HEAD", f"/bench{self._run}")
         cpu_s, own_s = self._cpu_s(), time.process_time()
         result = await _closed_loop(connections, count, one)
@@ -160,7 +161,7 @@ class Bench:
         self._small_body = body
 
     async def get4k(self) -> None:
-        """After ``put4k``: reads what it wrote."""
+        """Read the objects that ``put4k`` wrote."""
         body = self._small_body
         for method, name in (("GET", "get 4 KiB x32"), ("HEAD", "head x32")):
             seconds, latencies = await self._spread(
@@ -172,8 +173,8 @@ class Bench:
             self._figures.add(f"{name} p99", _percentile(latencies, 0.99) * 1e3, "ms")
 
     async def list100k(self) -> None:
-        """One client, 1,000 keys a page, parsed. The keys are made once per cluster, empty ones."""
-        from lxml import etree  # a third of ElementTree's time, which was half of the figure
+        """List and parse pages of 1,000 keys. The empty objects are created once per cluster."""
+        from lxml import etree  # ElementTree is three times slower and would dominate the result.
 
         total = self._count(100_000)
         connection = self._new(0)
@@ -230,7 +231,7 @@ class Bench:
         connection.close()
 
     async def put_stream(self, path: str, size_bytes: int) -> None:
-        """One PUT of ``size_bytes`` through the first node, sent as it is made."""
+        """Stream one PUT of ``size_bytes`` through the first node."""
         connection = self._new(0)
         answer = await connection.request(
             "PUT", path, repeat=(os.urandom(MIB), size_bytes // MIB), timeout_s=900
@@ -239,7 +240,7 @@ class Bench:
         connection.close()
 
     async def get_stream(self, path: str, size_bytes: int) -> None:
-        """One GET through the second node; its bytes are counted."""
+        """Stream one GET through the second node, and check its length."""
         connection = self._new(1)
         answer = await connection.request("GET", path, keep_body=False, timeout_s=900)
         assert answer.status == 200
@@ -248,7 +249,7 @@ class Bench:
 
 
 def baseline_disk(figures: Figures, directory: Path) -> None:
-    """What the disk gives: 4 KiB appends with fdatasync, and 1 MiB writes with fsync."""
+    """Measure the raw disk: 4 KiB writes with fdatasync, and 1 MiB writes with fsync."""
     path = directory / "baseline"
     page, block = os.urandom(4 * KIB), os.urandom(MIB)
     with path.open("wb", buffering=0) as file:
@@ -270,10 +271,12 @@ def baseline_disk(figures: Figures, directory: Path) -> None:
 
 
 def baseline_copies(figures: Figures, directory: Path) -> None:
-    """What the disk gives to three copies of files of 16 MiB: twelve plain writers, each file synced and named as a blob is."""
+    """Measure three-way replicated 16 MiB files: twelve writers that sync and rename as SOS
+    does.
+    """
     home = directory / "copies"
     home.mkdir()
-    piece = mmap.mmap(-1, 512 * KIB)  # on a page boundary, as direct I/O demands
+    piece = mmap.mmap(-1, 512 * KIB)  # Direct I/O requires a page-aligned buffer.
     piece.write(os.urandom(len(piece)))
 
     def write(path: Path) -> None:
@@ -312,7 +315,7 @@ uvloop.run(main())
 
 
 async def baseline_http(figures: Figures, port: int) -> None:
-    """What a bare ``web.Server`` gives to the same client: 32 connections, signed requests nobody checks."""
+    """Measure a bare ``web.Server`` with the same client and 32 connections."""
     from tests.support.s3.load_client import Connection, Credentials
 
     server = await asyncio.create_subprocess_exec(
@@ -337,11 +340,11 @@ async def baseline_http(figures: Figures, port: int) -> None:
         await server.wait()
 
 
-# --- scenarios that start, kill or weigh nodes ---------------------------------------------------------
+# --- scenarios that start, kill or measure nodes --------------------------------------------------
 
 
 def _pss_mib(pids: list[int]) -> float:
-    """Proportional memory of processes, without mappings of ``data.mdb`` (they are page cache)."""
+    """Return the processes' PSS, without mappings of ``data.mdb``, which are page cache."""
     total = 0
     for pid in pids:
         try:
@@ -359,7 +362,7 @@ def _pss_mib(pids: list[int]) -> float:
 
 
 def _cpu_s(pids: list[int]) -> float:
-    """CPU seconds that processes have used, all their threads."""
+    """Return the CPU seconds used by all threads of the processes."""
     total_ns = 0
     for pid in pids:
         for task in Path(f"/proc/{pid}/task").glob("*/schedstat"):
@@ -377,7 +380,7 @@ def _node_pids(node: object) -> list[int]:
 
 
 async def measure_big(figures: Figures, cluster: object, bench: Bench, size_bytes: int) -> None:
-    """Memory that one large PUT and GET add to each node."""
+    """Measure the memory that one large PUT and GET add to each node."""
     from tests.support.cluster.nodes import Cluster
 
     assert isinstance(cluster, Cluster)
@@ -408,7 +411,7 @@ async def measure_big(figures: Figures, cluster: object, bench: Bench, size_byte
 
 
 async def measure_failover(figures: Figures, cluster: object, kills: int) -> None:
-    """Kill the leader; the time until a PUT through a survivor succeeds again."""
+    """Kill the leader, and measure the time until a PUT through a survivor succeeds."""
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
@@ -445,7 +448,7 @@ async def measure_failover(figures: Figures, cluster: object, kills: int) -> Non
 
 
 async def measure_return(figures: Figures, cluster: object, seconds: float) -> None:
-    """A node is killed, ``seconds`` of 4 KiB writes pass, it starts again: time until it is in sync."""
+    """Measure how long a node takes to catch up after missing ``seconds`` of 4 KiB writes."""
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.load_client import Connection, Credentials
 
@@ -486,7 +489,7 @@ async def measure_return(figures: Figures, cluster: object, seconds: float) -> N
 
 
 async def measure_scrub(figures: Figures, cluster: object, bench: Bench, mib: int) -> None:
-    """Every node re-reads all its replicas at once, past the page cache, as fast as it can."""
+    """Measure a full-speed scrub on all nodes at once."""
     from sos.admin.client import ask
     from sos.config.model import Address
     from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
@@ -513,7 +516,7 @@ async def measure_scrub(figures: Figures, cluster: object, bench: Bench, mib: in
 
 
 def print_table(figures: Figures) -> None:
-    """Median and worst of each figure; ratios beside the baseline that bounds it."""
+    """Print each figure's median and worst value, and its ratio to the relevant baseline."""
     from rich.console import Console
     from rich.table import Table
 
@@ -622,7 +625,8 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
             await measure_failover(figures, cluster, arguments.kills)
         if "resync" in chosen:
             say("a node returns and gets large and small blobs, under load")
-            for node in cluster.nodes:  # it makes its own clusters, and idle nodes take turns, too
+            # The scenario starts its own clusters, and even idle nodes use CPU.
+            for node in cluster.nodes:
                 if node.process is not None:
                     await asyncio.to_thread(node.kill)
             await _bench_nodes.measure_resync(figures, cluster.directory, arguments.scale)
@@ -656,7 +660,7 @@ def main() -> int:
     sys.path.insert(0, str(ROOT))
     import uvloop
 
-    gc.disable()  # a collection per 700 parsed elements would measure the client
+    gc.disable()  # A collection every 700 parsed elements would distort the client's timing.
     figures = uvloop.run(run_all(arguments))
     print_table(figures)
     if arguments.json:

@@ -1,4 +1,4 @@
-"""Blobs between nodes over real sockets (design 5, 6, 7; protocols 4; faults 28, 47-49, 56, 57, 63, 85-87)."""
+"""Blob replication and reads between nodes, over real sockets."""
 
 from __future__ import annotations
 
@@ -70,7 +70,9 @@ def flip(path: Path, offset: int) -> None:
 # --- the protocol ---------------------------------------------------------------------------------
 @pytest.mark.parametrize("size", [0, 1, 100_000, MIB, 3 * MIB + 7])
 def test_put_and_get(tmp_path: Path, size: int) -> None:
-    """P7: a blob put to a peer is durable there, with the length and checksum that were sent, and comes back the same."""
+    """P7: a blob sent to a peer is durable there with the right checksum, and reads back
+    exactly.
+    """
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -87,7 +89,7 @@ def test_put_and_get(tmp_path: Path, size: int) -> None:
 
 
 def test_not_here_is_told_apart_from_damage(tmp_path: Path) -> None:
-    """Fault 48: "not here" and "damaged" are different answers; the damaged copy is put away and reported by its holder."""
+    """Missing and corrupt are distinct responses. The holder quarantines and reports corruption."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -108,7 +110,7 @@ def test_not_here_is_told_apart_from_damage(tmp_path: Path) -> None:
 
 
 def test_drop_asks_the_catalog(tmp_path: Path) -> None:
-    """Protocols 4.5: a node that is asked to drop a blob that its catalog names, or that a reader pins, refuses."""
+    """A node refuses to drop a blob that its catalog references or that a reader has pinned."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -129,7 +131,7 @@ def test_drop_asks_the_catalog(tmp_path: Path) -> None:
 def test_a_long_read_pins_its_blob_at_every_holder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Protocols 4.6: a reader that is slow can still go on from another holder after the blob was forgotten."""
+    """A slow reader can still fail over to another holder after the blob was deleted."""
     monkeypatch.setattr("sos.blob.rpc.pin_keeper.PIN_AFTER_S", 0.0)
 
     async def test(made: list[Node]) -> None:
@@ -156,7 +158,7 @@ def test_a_long_read_pins_its_blob_at_every_holder(
 def test_one_holders_trouble_ends_no_pin(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
-    """Protocols 4.6: pins are renewed at each holder whatever becomes of them elsewhere, and after an error again."""
+    """Pins are renewed at each holder independently, and again after an error."""
     monkeypatch.setattr("sos.blob.rpc.pin_keeper.PIN_AFTER_S", 0.0)
     monkeypatch.setattr("sos.blob.rpc.pin_keeper.RENEW_S", 0.01)
     real = os.open
@@ -185,13 +187,15 @@ def test_one_holders_trouble_ends_no_pin(
             ):
                 for _ in range(2):
                     await until(lambda: _is_pinned(one, blob(1)))
-                    (one.path / PINS / blob(1).hex()).unlink()  # as if it had expired
+                    (one.path / PINS / blob(1).hex()).unlink()  # As if the pin had expired.
 
     run(tmp_path, 2, test)
 
 
 def test_a_stream_lets_go_of_its_block_and_goes_on_anywhere(tmp_path: Path) -> None:
-    """P7, P18: a reader that waits for its client holds no block; what follows is read and verified again."""
+    """P7, P18: a stream that waits for its client holds no block, and rereads and verifies
+    later.
+    """
 
     async def test(made: list[Node]) -> None:
         reader, one, two = made
@@ -224,7 +228,7 @@ def _is_pinned(node: Node, blob_id: BlobId) -> bool:
 
 
 def test_inventory_pages(tmp_path: Path) -> None:
-    """Design 10: the leader pages through a member's blobs in order."""
+    """The leader pages through a member's blobs in order."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -241,7 +245,7 @@ def test_inventory_pages(tmp_path: Path) -> None:
 
 
 def test_registered_routes(tmp_path: Path) -> None:
-    """Other parts serve their own routes (snapshots): a body of any length goes out in bounded pieces."""
+    """Other modules can add routes, and a body of any length is sent in bounded pieces."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -273,7 +277,7 @@ def test_registered_routes(tmp_path: Path) -> None:
 def test_connections_of_a_busy_moment_are_closed_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P18: many calls at a time open many; later only those stay that are in use."""
+    """P18: a burst of calls opens many connections, and only those still in use stay open."""
 
     def count() -> int:
         return len(os.listdir("/proc/self/fd"))
@@ -283,7 +287,7 @@ def test_connections_of_a_busy_moment_are_closed_again(
         await one.peers.ping(two.address)
         before = count()
         await asyncio.gather(*(one.peers.ping(two.address) for _ in range(10)))
-        assert count() > before + 10  # both ends are here
+        assert count() > before + 10  # Both ends are in this process.
         monkeypatch.setattr(peer_client, "IDLE_S_MAX", 0.0)
         await one.peers.ping(two.address)
         await until(lambda: count() <= before)
@@ -292,7 +296,7 @@ def test_connections_of_a_busy_moment_are_closed_again(
 
 
 def test_connections_to_a_node_that_left_are_not_kept_for_ever(tmp_path: Path) -> None:
-    """P18: nobody calls it again, and each one has its buffer, also when it is closed."""
+    """P18: the node is never called again, and even a closed connection keeps its buffer."""
 
     async def test(made: list[Node]) -> None:
         one, left, new = made
@@ -309,7 +313,7 @@ def test_connections_to_a_node_that_left_are_not_kept_for_ever(tmp_path: Path) -
 
 
 def test_connections_are_reused_and_survive_a_restart(tmp_path: Path) -> None:
-    """A peer that restarted is called again at once: a pooled connection that died meanwhile is no failure."""
+    """A dead pooled connection to a restarted peer is replaced without failing the call."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -324,7 +328,7 @@ def test_connections_are_reused_and_survive_a_restart(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-# --- who may speak --------------------------------------------------------------------------------
+# --- authentication -------------------------------------------------------------------------------
 def _stranger(tmp_path: Path, **options: bytes) -> Node:
     return Node(7, tmp_path / "n7", **options)
 
@@ -337,7 +341,7 @@ def _stranger(tmp_path: Path, **options: bytes) -> Node:
     ],
 )
 def test_foreign_key_and_cluster(tmp_path: Path, options: dict[str, bytes], reason: str) -> None:
-    """Fault 56, 85: another key or cluster is refused, with the reason, before a body byte is read."""
+    """A different key or cluster is rejected, with the reason, before any body byte is read."""
 
     async def test(made: list[Node]) -> None:
         stranger = _stranger(tmp_path, **options)
@@ -351,7 +355,7 @@ def test_foreign_key_and_cluster(tmp_path: Path, options: dict[str, bytes], reas
 
 
 def test_wrong_key_is_refused_by_the_server_too(tmp_path: Path) -> None:
-    """P20: a caller that does not care about the server's proof still cannot get past its own."""
+    """P20: a client that ignores the server's proof still fails its own."""
 
     async def test(made: list[Node]) -> None:
         host, port = made[0].address.address.split(":")
@@ -373,7 +377,7 @@ def test_wrong_key_is_refused_by_the_server_too(tmp_path: Path) -> None:
 
 
 def test_wrong_incarnation(tmp_path: Path) -> None:
-    """Protocols 1.4: a call meant for another incarnation is refused, and so is a caller that a committed list removed."""
+    """The server rejects calls meant for another incarnation, and calls from removed members."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -388,7 +392,7 @@ def test_wrong_incarnation(tmp_path: Path) -> None:
 
 
 def test_replayed_connection(tmp_path: Path) -> None:
-    """Fault 28: recorded bytes of a whole good connection do nothing when sent again."""
+    """Replaying the recorded bytes of a valid connection has no effect."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -444,7 +448,7 @@ def test_replayed_connection(tmp_path: Path) -> None:
     ],
 )
 def test_garbage_from_strangers(tmp_path: Path, garbage: bytes) -> None:
-    """Fault 85, 86: garbage, pickles, bombs and huge frames are closed at once; others are served meanwhile."""
+    """Garbage, pickles, bombs and huge frames close the connection, and others are still served."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -460,7 +464,7 @@ def test_garbage_from_strangers(tmp_path: Path, garbage: bytes) -> None:
 
 
 def test_a_strangers_empty_frames_are_not_all_cut() -> None:
-    """Fault 86: a MiB of them took a gateway a second, before its handshake saw the first."""
+    """Parsing a MiB of empty frames before the handshake would block a gateway for a second."""
 
     async def frames_taken() -> int:
         connection, flood = Connection(), struct.pack(">BI", Frame.HELLO, 0) * 1000
@@ -486,7 +490,7 @@ async def _reaches(node: Node, other: Node) -> bool:
 def test_strangers_that_take_every_place_give_way_to_a_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 86: whoever came after them was closed, and they could come again and again."""
+    """Unauthenticated connections that fill all slots must not lock members out."""
     monkeypatch.setattr("sos.blob.rpc.server.STRANGERS_MAX", 8)
 
     async def test(made: list[Node]) -> None:
@@ -503,7 +507,7 @@ def test_strangers_that_take_every_place_give_way_to_a_member(
 def test_a_slow_name_server_keeps_no_member_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first one of resolv.conf is dead: each look-up takes longer than a connection may."""
+    """If the first name server is dead, each lookup takes longer than the connect timeout."""
     monkeypatch.setattr(peer_client, "PEER_CONNECT_S_MAX", 0.5)
     turns = slow_names(monkeypatch)
 
@@ -511,7 +515,7 @@ def test_a_slow_name_server_keeps_no_member_out(
         one, two = made
         one.address = replace(one.address, address=one.address.address.replace("127.0.0.1", NAME))
         assert not await _reaches(two, one)
-        turns.release()  # the only answer in this test, and it comes too late
+        turns.release()  # This is the only lookup result in this test, and it comes too late.
         await until(lambda: not two.peers.is_suspect(one.id))
         assert await _reaches(two, one)
 
@@ -521,7 +525,7 @@ def test_a_slow_name_server_keeps_no_member_out(
 def test_a_silent_address_does_not_hide_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As a name with an address of IPv6 that a firewall drops: the cluster formed, and no blob arrived."""
+    """This happens when a host name has an IPv6 address that a firewall drops."""
     found = [(socket.AF_INET, 0, 0, "", (ip, 0)) for ip in ("127.0.0.2", "127.0.0.1")]
 
     async def test(made: list[Node]) -> None:
@@ -536,13 +540,13 @@ def test_a_silent_address_does_not_hide_the_next_one(
 
 
 def test_silent_strangers(tmp_path: Path) -> None:
-    """Fault 86: 200 connections that say nothing are closed after the handshake's time, members connect all the while."""
+    """200 silent connections are closed at the handshake deadline, while members can connect."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
         host, port = one.address.address.split(":")
         opened = [await asyncio.open_connection(host, int(port)) for _ in range(200)]
-        async with asyncio.timeout(5):  # else strangers keep members out
+        async with asyncio.timeout(5):  # A timeout here means that members are locked out.
             while not await _reaches(two, one):
                 continue
         async with asyncio.timeout(10):
@@ -554,7 +558,7 @@ def test_silent_strangers(tmp_path: Path) -> None:
 
 
 def test_corrupt_piece_is_refused(tmp_path: Path) -> None:
-    """Fault 87: a body whose checksum is wrong is not stored, whoever sends it."""
+    """A body with a wrong checksum is not stored, whoever sends it."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -568,7 +572,7 @@ def test_corrupt_piece_is_refused(tmp_path: Path) -> None:
 
 
 def test_request_out_of_place(tmp_path: Path) -> None:
-    """Fault 28: a request with a MAC of another place closes the connection and does nothing."""
+    """A request whose MAC has the wrong sequence number closes the connection and has no effect."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -591,7 +595,7 @@ def test_request_out_of_place(tmp_path: Path) -> None:
 # --- writes to a quorum ---------------------------------------------------------------------------
 @pytest.fixture
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Writes wait for the copies beyond their quorum: a busy machine makes any of them late."""
+    """Make writes wait for all replicas, because on a busy machine any of them may be late."""
     for name in ("_REST_S_MIN", "_REST_S_MAX"):
         monkeypatch.setattr(quorum_writer, name, 20.0)
 
@@ -599,7 +603,7 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("_patient")
 @pytest.mark.parametrize("size", [0, 1, 20_000, MIB, 5 * MIB + 3])
 def test_write_reaches_all(tmp_path: Path, size: int) -> None:
-    """Design 5: with all members well, all hold the blob when the write returns."""
+    """With all members healthy, all hold the blob when the write returns."""
 
     async def test(made: list[Node]) -> None:
         data = body(size)
@@ -613,7 +617,7 @@ def test_write_reaches_all(tmp_path: Path, size: int) -> None:
 
 
 def test_write_without_one_member(tmp_path: Path) -> None:
-    """P12: a dead member costs its copy, not the write; it counts as no holder, and is not called again until it answers."""
+    """P12: the write succeeds without a dead member, which is skipped until it answers a probe."""
 
     async def test(made: list[Node]) -> None:
         await made[2].stop_serving()
@@ -625,7 +629,7 @@ def test_write_without_one_member(tmp_path: Path) -> None:
 
 
 def test_no_quorum_keeps_nothing(tmp_path: Path) -> None:
-    """P3: without a write quorum the write was certainly not applied, and leaves nothing on the disks."""
+    """P3: without a write quorum, the write definitely fails and leaves nothing on the disks."""
 
     async def test(made: list[Node]) -> None:
         await made[1].stop_serving()
@@ -638,7 +642,7 @@ def test_no_quorum_keeps_nothing(tmp_path: Path) -> None:
 
 
 def test_member_dies_in_mid_body(tmp_path: Path) -> None:
-    """Fault 6: a member that dies while the body streams drops out of this write; the others make the quorum."""
+    """A member that dies in mid-body drops out of the write, and the others form the quorum."""
 
     async def test(made: list[Node]) -> None:
         data = body(12 * MIB)
@@ -662,7 +666,7 @@ def test_member_dies_in_mid_body(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("after", [0, 1, 5 * MIB])
 def test_failing_source_keeps_nothing_anywhere(tmp_path: Path, after: int) -> None:
-    """Fault 63, 64: a client that leaves, or a body with the wrong digest, leaves nothing on any member."""
+    """A client that disconnects, or a body with a wrong digest, leaves nothing on any member."""
 
     async def test(made: list[Node]) -> None:
         async def source() -> AsyncIterator[bytes]:
@@ -679,7 +683,7 @@ def test_failing_source_keeps_nothing_anywhere(tmp_path: Path, after: int) -> No
 
 
 def test_cancelled_write_keeps_nothing_anywhere(tmp_path: Path) -> None:
-    """Fault 63: so does a request that is cancelled."""
+    """A cancelled request leaves nothing on any member."""
 
     async def test(made: list[Node]) -> None:
         async def source() -> AsyncIterator[bytes]:
@@ -702,7 +706,7 @@ def test_cancelled_write_keeps_nothing_anywhere(tmp_path: Path) -> None:
 
 
 def test_full_disks(tmp_path: Path) -> None:
-    """Fault 37, 38: a full peer costs its copy; a full quorum is told as such, and nothing stays."""
+    """One full peer only misses its replica. A full quorum raises StorageFull and keeps nothing."""
 
     async def test(made: list[Node]) -> None:
         def full(_: object) -> None:
@@ -727,7 +731,7 @@ def test_full_disks(tmp_path: Path) -> None:
 
 
 def test_the_own_copy_of_a_named_blob_is_not_dropped_either(tmp_path: Path) -> None:
-    """Protocols 4.5: what holds for a request of another member holds for this node's own writer."""
+    """The local writer follows the same rule as a drop request from another member."""
 
     async def test(made: list[Node]) -> None:
         await made[0].write(blob(1), body(100_000), made, quorum=3)
@@ -739,7 +743,9 @@ def test_the_own_copy_of_a_named_blob_is_not_dropped_either(tmp_path: Path) -> N
 
 
 def test_drop_after_a_refusal(tmp_path: Path) -> None:
-    """Design 5.6: after a definite refusal the holders drop the blob; one that names it keeps it, a dead one is no error."""
+    """After a definite rejection, holders drop the blob unless referenced. Dead ones are
+    ignored.
+    """
 
     async def test(made: list[Node]) -> None:
         await made[0].write(blob(1), body(100_000), made, quorum=3)
@@ -755,7 +761,7 @@ def test_drop_after_a_refusal(tmp_path: Path) -> None:
 @pytest.mark.parametrize("point", ["sent", "one_ack", "quorum"])
 @pytest.mark.parametrize("action", ["eio", "enospc"])
 def test_failure_between_the_steps_of_a_write(tmp_path: Path, point: str, action: str) -> None:
-    """Fault 1-3: whatever fails between sending and the answer, nothing stays on any member."""
+    """A failure at any step between sending and returning leaves nothing on any member."""
 
     async def test(made: list[Node]) -> None:
         failpoints.arm(f"put.replicate.{point}={action}", test_mode=True)
@@ -772,7 +778,7 @@ def test_failure_between_the_steps_of_a_write(tmp_path: Path, point: str, action
 
 @pytest.mark.usefixtures("_patient")
 def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
-    """P19: with an I/O error on its own disk the coordinator does not return a quorum of others: the process ends."""
+    """P19: after a local I/O error, the coordinator stops even if the others form a quorum."""
 
     async def test(made: list[Node]) -> None:
         def broken(_: object) -> None:
@@ -788,7 +794,7 @@ def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
 
 
 def test_slow_client_keeps_its_members(tmp_path: Path) -> None:
-    """A body that trickles in is passed on in short pieces, so that no member takes the coordinator for dead."""
+    """A trickling body is forwarded in short pieces, so that no member times out."""
 
     async def test(made: list[Node]) -> None:
         clock = ManualClock()
@@ -810,7 +816,7 @@ def test_slow_client_keeps_its_members(tmp_path: Path) -> None:
 
 
 def test_slow_member_is_dropped_in_bounded_memory(tmp_path: Path) -> None:
-    """Design 5.2: a member that stands still neither slows the client to its speed nor makes the coordinator hold the body."""
+    """A stalled member neither slows the client down nor makes the coordinator buffer the body."""
 
     async def test(made: list[Node]) -> None:
         deaf = DeafPeer(made[2])
@@ -837,7 +843,7 @@ def test_slow_member_is_dropped_in_bounded_memory(tmp_path: Path) -> None:
 
 
 def test_late_holder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12, design 5.5: a member that finishes after the write returned counts from then on, and is not owed what it has."""
+    """P12: a member that finishes after the write has returned is reported as a holder."""
 
     async def test(made: list[Node]) -> None:
         release = asyncio.Event()
@@ -868,7 +874,7 @@ def test_late_holder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 def test_a_member_with_a_slow_disk_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 35: it answers probes at once, but each write waited for its copy in vain; a disk that recovers counts again."""
+    """Writes stop waiting for a member that answers probes but stores slowly, until it recovers."""
 
     async def test(made: list[Node]) -> None:
         released = threading.Event()
@@ -896,7 +902,7 @@ def test_a_member_with_a_slow_disk_is_not_waited_for(
 
 @pytest.mark.parametrize("moves", [False, True])
 def test_suspect_member_is_used_again_once_it_answers(tmp_path: Path, moves: bool) -> None:
-    """Design 5.4: a member is waited for again after it answered a probe, without anybody's help, also elsewhere."""
+    """Writes wait for a member again once it answers a probe, also at a new address."""
 
     async def test(made: list[Node]) -> None:
         port = made[2].address.address.rsplit(":", 1)[1]
@@ -905,7 +911,7 @@ def test_suspect_member_is_used_again_once_it_answers(tmp_path: Path, moves: boo
         assert made[0].peers.is_down(made[2].address)
 
         again = listener() if moves else socket.socket()
-        if moves:  # `sos member move`: the list has the new address from now on
+        if moves:  # As after ``sos member move``, the member list now has the new address.
             address = f"127.0.0.1:{again.getsockname()[1]}"
             made[2].address = PeerAddress(node=made[2].id, address=address)
             await made[0].write(blob(3), body(100_000), made)
@@ -915,7 +921,7 @@ def test_suspect_member_is_used_again_once_it_answers(tmp_path: Path, moves: boo
             again.listen()
         await made[2].server.start(again)
         await until(lambda: not made[0].peers.is_suspect(made[2].id))
-        # A write does not wait for a copy that is later than others were: on a busy machine that may be any one.
+        # A write does not wait for a late replica, and on a busy machine any replica may be late.
         holders: set[NodeId] = set()
         for number in range(4, 20):
             written = await made[0].write(blob(number), body(100_000), made)
@@ -925,13 +931,15 @@ def test_suspect_member_is_used_again_once_it_answers(tmp_path: Path, moves: boo
     run(tmp_path, 3, test)
 
 
-# --- reads from whoever has it --------------------------------------------------------------------
+# --- reads with failover --------------------------------------------------------------------------
 SIZE = 4 * BLOCK_BYTES + 99
 
 
 @pytest.mark.parametrize("block", [0, 1, 4])
 def test_bad_local_block_is_replaced_in_mid_stream(tmp_path: Path, block: int) -> None:
-    """A bad local block is answered from another member within the same response; the copy is put away."""
+    """A corrupt local block is read from a peer in the same response, and the file is
+    quarantined.
+    """
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -949,7 +957,7 @@ def test_bad_local_block_is_replaced_in_mid_stream(tmp_path: Path, block: int) -
 
 @pytest.mark.parametrize("damage", ["gone", "empty", "short", "swapped", "footer"])
 def test_bad_local_file_is_replaced(tmp_path: Path, damage: str) -> None:
-    """Fault 48: truncated, empty, gone, swapped: right bytes from elsewhere, and the holder says that its copy is lost."""
+    """A truncated, empty, missing or swapped file is read from a peer and reported as lost."""
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -976,7 +984,7 @@ def test_bad_local_file_is_replaced(tmp_path: Path, damage: str) -> None:
 
 
 def test_bad_blocks_on_two_members(tmp_path: Path) -> None:
-    """Each block comes from whoever has it good, even if nobody has all of them good."""
+    """Each block comes from a member that has it intact, even if no member has all of them."""
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -984,7 +992,7 @@ def test_bad_blocks_on_two_members(tmp_path: Path) -> None:
         flip(made[0].file(blob(1)), 1 * BLOCK_BYTES)
         flip(made[1].file(blob(1)), 2 * BLOCK_BYTES)
         flip(made[2].file(blob(1)), 3 * BLOCK_BYTES)
-        # Keep the bad copies in place: they are put away while the answer streams.
+        # Keep the corrupt replicas in place. They would be quarantined while the response streams.
         for node in made:
             node.files.quarantine = _never  # type: ignore[method-assign]
 
@@ -994,7 +1002,7 @@ def test_bad_blocks_on_two_members(tmp_path: Path) -> None:
 
 
 def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
-    """P7: each block is sound somewhere; that its copy counts no more, because of another block, loses none."""
+    """P7: a blob survives if each block is intact in some replica, even a quarantined one."""
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -1012,7 +1020,7 @@ def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
             )
             assert copied == SIZE
             assert await node.read(written, [node]) == data
-            for other in made:  # each of them has to find the blocks for itself
+            for other in made:  # Each node has to find the blocks by itself.
                 other.file(blob(1)).unlink(missing_ok=True)
         assert [node.lost for node in made] == [[], [], []]
 
@@ -1022,7 +1030,7 @@ def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
 def test_a_disk_that_reads_again_gives_its_copy_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P7: errors of a disk may pass, and the only copy is the one that it could not read."""
+    """P7: disk errors may be transient, and the unreadable replica may be the only one."""
 
     def failing(*_: object) -> int:
         raise OSError(errno.EIO, "Input/output error")
@@ -1034,7 +1042,7 @@ def test_a_disk_that_reads_again_gives_its_copy_back(
             patch.setattr(os, "preadv", failing)
             with pytest.raises(Corruption):
                 await node.read(written, made)
-            # Told twice if the read looks again after the copy was put away.
+            # The loss is reported twice if the read retries after the quarantine.
             await until(lambda: set(node.lost) == {blob(1)})
 
         assert await node.read(written, []) == data
@@ -1055,7 +1063,7 @@ async def _never(blob_id: BlobId, **_: object) -> bool:
     ("start", "stop"), [(0, 1), (BLOCK_BYTES - 1, BLOCK_BYTES + 1), (3 * BLOCK_BYTES, SIZE), (7, 7)]
 )
 def test_ranges_from_a_peer(tmp_path: Path, start: int, stop: int) -> None:
-    """P7: a range from another member is exactly its bytes."""
+    """P7: a range read from a peer returns exactly the requested bytes."""
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -1068,7 +1076,7 @@ def test_ranges_from_a_peer(tmp_path: Path, start: int, stop: int) -> None:
 
 
 def test_damage_only_when_all_holders_say_so(tmp_path: Path) -> None:
-    """Protocols 4.7, fault 49: damaged everywhere is an integrity error and never bytes; one holder unreachable is a 503."""
+    """Corruption on all holders is an integrity error. With one holder unreachable it is a 503."""
 
     async def test(made: list[Node]) -> None:
         written = await made[0].write(blob(1), body(SIZE), made, quorum=3)
@@ -1088,7 +1096,7 @@ def test_damage_only_when_all_holders_say_so(tmp_path: Path) -> None:
 
 
 def test_source_dies_in_mid_stream(tmp_path: Path) -> None:
-    """Fault 57: the answer goes on from another holder at the block where the first one died."""
+    """The response continues from another holder, at the block where the first one died."""
 
     async def test(made: list[Node]) -> None:
         data = body(24 * MIB)
@@ -1111,7 +1119,7 @@ def test_source_dies_in_mid_stream(tmp_path: Path) -> None:
 
 
 def test_a_holder_that_is_asked_in_vain_reports_it(tmp_path: Path) -> None:
-    """protocols.md 4.7: a copy that went in silence is not counted for longer than until somebody asks for it."""
+    """A replica that vanished silently is reported as lost on the first request for it."""
 
     async def test(made: list[Node]) -> None:
         written = await made[0].write(blob(1), body(SIZE), made, quorum=3)
@@ -1125,7 +1133,7 @@ def test_a_holder_that_is_asked_in_vain_reports_it(tmp_path: Path) -> None:
 
 
 def test_a_foreign_blob_under_the_id_is_refused(tmp_path: Path) -> None:
-    """P7: a peer's sound file that is not what the catalog names is not served."""
+    """P7: a peer's valid file that does not match the catalog is not served."""
 
     async def test(made: list[Node]) -> None:
         written = await made[0].write(blob(1), body(SIZE), made[:1], quorum=1)
@@ -1138,7 +1146,7 @@ def test_a_foreign_blob_under_the_id_is_refused(tmp_path: Path) -> None:
 
 
 def test_pull(tmp_path: Path) -> None:
-    """Design 10: a member pulls what it misses from a good holder, verified; what is here and sound is not copied again."""
+    """A member pulls and verifies a missing replica, and does not transfer a valid one again."""
 
     async def test(made: list[Node]) -> None:
         data = body(SIZE)
@@ -1169,7 +1177,7 @@ def test_pull(tmp_path: Path) -> None:
 
 
 def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
-    """Scenario 57: neither a source that went away nor a process that was killed makes a large blob begin again."""
+    """A large pull resumes after its source disappears or its process is killed."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1190,10 +1198,10 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
         with pytest.raises(Unavailable):
             await pull(_ends_after(9))
         (begun,) = (target.path / BEGUN).iterdir()
-        with pytest.raises(Unavailable):  # an attempt that gets less far loses nothing
+        with pytest.raises(Unavailable):  # An attempt that gets less far loses nothing.
             await pull(_ends_after(1))
         assert begun.stat().st_size >= MIB
-        leftover = target.path / TEMPORARY / "killed"  # as a process leaves it that was killed
+        leftover = target.path / TEMPORARY / "killed"  # A killed process leaves such a directory.
         leftover.mkdir()
         begun.rename(leftover / f"0123.{blob(1).hex()}")
         with (leftover / f"0123.{blob(1).hex()}").open("ab") as file:
@@ -1210,7 +1218,7 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [20_000, MIB, MIB + 5])
 def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size: int) -> None:
-    """Scenario 57: the process was killed before the sync; no source is needed any more."""
+    """The process was killed just before the fsync, so finishing needs no source."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1236,11 +1244,11 @@ def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size:
 
 
 def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
-    """Scenario 57: the leader that asked for it died; the next one asks for the rest alone."""
+    """If the requesting leader dies, the next one needs to request only the remaining blobs."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
-        data = body(RESYNC_BUNDLE_BLOB_BYTES)  # four of them fill a piece
+        data = body(RESYNC_BUNDLE_BLOB_BYTES)  # Four of these fill a piece.
         stored = [await source.put(blob(number), data) for number in range(1, 7)]
         first_is_sent, turns = asyncio.Event(), iter((True, False))
 
@@ -1254,7 +1262,8 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         pulling = asyncio.create_task(bundles.pull([source.address], wanted))
         await first_is_sent.wait()
-        await target.peers.inventory(source.address, None, 1, comparison="")  # comes after it
+        # This response arrives after that piece.
+        await target.peers.inventory(source.address, None, 1, comparison="")
 
         pulling.cancel()
         await asyncio.wait((pulling,))
@@ -1265,7 +1274,7 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
 
 
 def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -> None:
-    """P7: nothing of it was synced, so the whole is compared with the catalog."""
+    """P7: a partial download is not synced, so the whole blob is verified against the catalog."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1283,7 +1292,7 @@ def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -
 
 @pytest.mark.parametrize("is_taken", [False, True], ids=["put aside", "being checked"])
 def test_a_copy_that_lacks_only_its_name_is_no_damage(tmp_path: Path, is_taken: bool) -> None:
-    """P7: after `sos recover` it may be the only one. A GET was told 500 until the resync came to it."""
+    """P7: after ``sos recover`` this may be the only replica, so a GET must get 503 and not 500."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1324,7 +1333,7 @@ def test_a_begun_copy_that_nobody_asks_for_goes(tmp_path: Path) -> None:
 
 
 def _ends_after(blocks: int) -> Throttle:
-    """A copy that finds nobody any more after so many turns."""
+    """Return a throttle that fails as Unavailable after the given number of calls."""
     left = blocks
 
     async def take(_: int) -> None:
@@ -1337,7 +1346,9 @@ def _ends_after(blocks: int) -> Throttle:
 
 
 def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> None:
-    """P7, P16: a node that was renewed after damage kept its blobs; a bad one is copied again, a good one is not."""
+    """P7, P16: a rebuilt node keeps its blobs. A corrupt one is pulled again, a valid one is
+    not.
+    """
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1360,7 +1371,7 @@ def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> N
 
 
 def test_copies_at_one_time_come_from_all_holders(tmp_path: Path) -> None:
-    """Whatever their ids: each holder gives at a pace of its own."""
+    """Pulls are spread whatever their ids, because each holder has its own rate limit."""
 
     async def test(made: list[Node]) -> None:
         *holders, target = made
@@ -1378,7 +1389,7 @@ def test_copies_at_one_time_come_from_all_holders(tmp_path: Path) -> None:
 
 
 def test_pull_a_bundle(tmp_path: Path) -> None:
-    """Small blobs come together, verified against the catalog; what a holder cannot give is left out."""
+    """Small blobs arrive in one verified batch, which omits those that the holder cannot supply."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1387,12 +1398,13 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
             stored = await source.put(blob(number), body(size))
             wanted.append(WantedBlob(blob(number), size, stored.crc64))
         wanted.append(WantedBlob(blob(9), 20_000, bytes(8)))
-        await target.put(blob(2), body(70_000))  # is here
+        await target.put(blob(2), body(70_000))  # This blob is already present.
         flip(source.file(blob(3)), 5)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
         assert bundles.sources([target.address]) == ()
         assert bundles.sources([target.address, source.address]) == (source.address,)
-        assert await bundles.pull([source.address], wanted) == frozenset()  # an older one
+        # The source lacks the route, like an older release.
+        assert await bundles.pull([source.address], wanted) == frozenset()
         BundleServer(source.files).serve(source.server)
         other = [WantedBlob(blob(1), 20_000, bytes(8))]
         assert await bundles.pull([source.address], other) == frozenset()
@@ -1409,7 +1421,7 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
 
 
 def test_a_route_that_a_release_lacks_costs_the_next_request_nothing(tmp_path: Path) -> None:
-    """A rolling upgrade. The older one waits for the body that it refused, and takes the next request for its end."""
+    """In a rolling upgrade, the older server would mistake the next request for a rejected body."""
 
     async def as_older_ones_do(exchange: PeerExchange) -> None:
         await exchange.answer(Status.BAD_REQUEST, "no such route")
@@ -1430,7 +1442,7 @@ def test_a_route_that_a_release_lacks_costs_the_next_request_nothing(tmp_path: P
 
 
 def test_a_body_that_was_not_accepted_is_not_waited_for(tmp_path: Path) -> None:
-    """The other way round: an older release sends its next request on the same connection."""
+    """An older client sends its next request on the same connection after a rejection."""
 
     async def test(made: list[Node]) -> None:
         older, newer = made
@@ -1448,7 +1460,7 @@ def test_a_body_that_was_not_accepted_is_not_waited_for(tmp_path: Path) -> None:
 
 
 def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path) -> None:
-    """Damage is found on read: the blob may come from another holder next, and nobody would ask this one again."""
+    """The blob may come from another holder next, so this read is the chance to detect the loss."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1456,14 +1468,14 @@ def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path
         source.named.update((blob(1), blob(2), blob(3)))
         flip(source.file(blob(2)), 5)
         source.file(blob(3)).unlink()
-        source.file(blob(4)).unlink()  # its object was deleted meanwhile
+        source.file(blob(4)).unlink()  # The object was deleted meanwhile.
         BundleServer(source.files).serve(source.server)
         bundles = BundleReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
 
         assert await bundles.pull([source.address], wanted) == {blob(1)}
 
-        await source.stop_serving()  # waits for what goes to quarantine
+        await source.stop_serving()  # This waits for the quarantine tasks.
         assert sorted(source.lost) == [blob(2), blob(3)]
         assert source.stored() == [blob(1).hex()]
 
@@ -1471,7 +1483,7 @@ def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path
 
 
 def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
-    """An older release does not know the question; a bad copy may have sound blocks."""
+    """An older release lacks the route, and a quarantined replica may have intact blocks."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1495,7 +1507,7 @@ def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
 def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 34: the leader gave the batch up first, each time, and with it the blobs that a sound member could give."""
+    """Otherwise the leader's batch would time out, including blobs that healthy members have."""
     monkeypatch.setattr("sos.blob.rpc.batch_fetch.PEER_DEAD_S", 0.05)
 
     async def stand_still(exchange: PeerExchange) -> None:
@@ -1514,7 +1526,7 @@ def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks
 
 
 def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Path) -> None:
-    """Scenario 57: a leader that is cut off still asks for it when the next one does."""
+    """A partitioned leader may still request the batch while its successor does."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1542,13 +1554,13 @@ def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Pa
 
 
 def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
-    """Each is a sign of life: a holder with such a bug would hold up a resync for ever."""
+    """Each piece resets the idle timeout, so a buggy holder could stall a resync forever."""
 
     async def for_ever(exchange: PeerExchange) -> None:
         async def pieces() -> AsyncIterator[tuple[bytes, int]]:
             for _ in range(1000):
                 yield b"", crc64nvme(b"")
-                await asyncio.sleep(0.1)  # so that all of them outlast the test
+                await asyncio.sleep(0.1)  # The delay makes the pieces outlast the test.
 
         await receive_ids(exchange, 1)
         await exchange.answer_body(pieces())
@@ -1564,7 +1576,7 @@ def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
 
 
 def test_a_holder_that_died_is_asked_for_no_further_bundle(tmp_path: Path) -> None:
-    """The sources of a thousand blobs are chosen at once."""
+    """The sources for a thousand blobs are chosen up front."""
 
     async def test(made: list[Node]) -> None:
         dead, living, target = made
@@ -1582,14 +1594,14 @@ def test_a_holder_that_died_is_asked_for_no_further_bundle(tmp_path: Path) -> No
 
 
 def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:
-    """Blobs of all sizes share pieces; a bad copy among them costs no other one its place."""
+    """Blobs of all sizes share pieces, and a corrupt one does not affect the others."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
         sizes = [RESYNC_BUNDLE_BLOB_BYTES - 4_099 * n for n in range(RESYNC_BUNDLE_BLOBS)]
         stored = [await source.put(blob(n), body(size)) for n, size in enumerate(sizes, 1)]
         flip(source.file(blob(3)), 5)
-        flip(source.file(blob(4)), sizes[3] + 2)  # in its table
+        flip(source.file(blob(4)), sizes[3] + 2)  # Corrupt the block table.
         os.truncate(source.file(blob(7)), 9)
         shutil.copyfile(source.file(blob(1)), source.file(blob(11)))
         BundleServer(source.files).serve(source.server)
@@ -1608,7 +1620,7 @@ def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("size", [19_999, 20_001, 100_000])
 def test_a_blob_of_another_length_ends_its_bundle(tmp_path: Path, size: int) -> None:
-    """P7: where the next one begins is not known then; those before it stay."""
+    """P7: the start of the next blob is then unknown, but the preceding blobs are kept."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1625,7 +1637,7 @@ def test_a_blob_of_another_length_ends_its_bundle(tmp_path: Path, size: int) -> 
 
 
 def test_bundles_go_round_a_holder_that_yields_to_its_clients(tmp_path: Path) -> None:
-    """Else all of them end up waiting for it, and the other holder idles."""
+    """Otherwise all batches would queue at the slow holder while the other one idles."""
 
     async def test(made: list[Node]) -> None:
         slow, fast, target = made
@@ -1655,7 +1667,7 @@ def test_bundles_go_round_a_holder_that_yields_to_its_clients(tmp_path: Path) ->
 
 
 def _is_cached(path: Path) -> bool:
-    """Whether the first page of a file lies in memory (mincore(2))."""
+    """Return whether the first page of a file is in the page cache (mincore(2))."""
     with path.open("rb") as file, mmap.mmap(file.fileno(), 1, access=mmap.ACCESS_COPY) as mapped:
         answer = ctypes.c_ubyte()
         failed = ctypes.CDLL(None).mincore(
@@ -1668,7 +1680,7 @@ def _is_cached(path: Path) -> bool:
 
 
 def _leaves_cache(path: Path) -> bool:
-    """Take a file out of memory; whether it can be read without coming back. Not so on tmpfs."""
+    """Evict a file, and return whether direct I/O can keep it uncached. On tmpfs it cannot."""
     with closing(SystemDisk().open(str(path))) as file:
         file.drop_cache()
     direct = SystemDisk().open_direct(str(path))
@@ -1679,7 +1691,7 @@ def _leaves_cache(path: Path) -> bool:
 
 @pytest.mark.parametrize("size", [300_000, MIB])
 def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, size: int) -> None:
-    """Decision 101: it waits for lulls and leaves the page cache alone; a client's read through another node does neither."""
+    """A resync read is throttled and bypasses the page cache. A client's read does neither."""
 
     async def test(made: list[Node]) -> None:
         source, other, target = made
@@ -1700,10 +1712,10 @@ def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, si
     run(tmp_path, 3, test)
 
 
-# The second file ends with a page, the third a byte later.
+# The second file ends on a page boundary, and the third one byte later.
 @pytest.mark.parametrize("size", [20_000, 65_472, 65_473, RESYNC_BUNDLE_BLOB_BYTES])
 def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) -> None:
-    """Decision 54: at both ends; and what is read past it is the whole file, wherever that ends."""
+    """Both ends bypass the cache, and direct I/O reads the whole file wherever it ends."""
 
     async def test(made: list[Node]) -> None:
         source, target = made
@@ -1727,7 +1739,7 @@ def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) ->
 
 
 def test_status_numbers_are_those_of_http() -> None:
-    """Whoever reads a trace knows them."""
+    """The numbers are familiar to anyone who reads a trace."""
     assert [Status.OK, Status.NOT_HERE, Status.NO_SPACE] == [200, 404, 507]
 
 
@@ -1744,7 +1756,7 @@ def test_clients_end_their_probes(tmp_path: Path) -> None:
 
 
 def test_nobody_probes_a_node_that_was_removed(tmp_path: Path) -> None:
-    """P18: it never answers, and who healed in its place logged a refusal every minute."""
+    """P18: a removed node never answers, and its replacement would log each probe as rejected."""
 
     async def test(made: list[Node]) -> None:
         member, removed = NodeId("n8@8"), NodeId("n9@9")

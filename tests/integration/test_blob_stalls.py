@@ -1,4 +1,4 @@
-"""A member whose disk stands still, and calls that are given up: what they cost the others (faults 34, 45, 63)."""
+"""A stalled disk or a cancelled call must not harm other members and requests."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from tests.support.cluster.blob_nodes import (
 
 @contextmanager
 def _stalled(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
-    """No sync of a directory returns on ``node``; yields those that wait."""
+    """Block every directory fsync on ``node``, and yield the blocked calls."""
     released, waiting = threading.Event(), list[str]()
     disk = node.files._disk
     plain = disk.syncing_directory
@@ -66,10 +66,10 @@ def _stalled(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]
 
 
 def _opened() -> set[str]:
-    """What this process has open. Not a count: what other tests left may be closed at any moment."""
+    """List the open files. A count would be unreliable, as earlier tests' files may close."""
     names = set()
     for number in os.listdir("/proc/self/fd"):
-        with suppress(FileNotFoundError):  # that of the listing
+        with suppress(FileNotFoundError):  # The descriptor of the listing itself is already closed.
             names.add(os.readlink(f"/proc/self/fd/{number}"))
     return names
 
@@ -78,7 +78,7 @@ def _opened() -> set[str]:
 def test_a_member_that_stands_still_does_not_take_the_memory_of_all_uploads(
     tmp_path: Path, uploads: int
 ) -> None:
-    """Scenario 34. No write has a full window for it, yet together they fill the room."""
+    """No single write fills its window for that member, but together they exhaust the budget."""
 
     async def test(made: list[Node]) -> None:
         deaf = DeafPeer(made[2])
@@ -105,7 +105,7 @@ def test_a_member_that_stands_still_does_not_take_the_memory_of_all_uploads(
 def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, behind_s: float, is_slow: bool
 ) -> None:
-    """Scenario 35. A write of a second waits half as long for a third copy: a stalled disk made it, and passed for punctual."""
+    """A long write waits long enough for a stalled disk to finish, but that disk is still slow."""
 
     async def test(made: list[Node]) -> None:
         clock, wait_for_rest = ManualClock(), Upload.wait_for_rest
@@ -134,7 +134,7 @@ def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
 
 
 def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
-    """Under full load the room is always taken, and by the slowest: each drop would be a copy for the resync."""
+    """Under full load the slowest member always fills the buffer, and each drop costs a resync."""
 
     class Paced(AbstractAsyncContextManager["Paced"]):
         unsent_bytes = 0
@@ -181,7 +181,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
 
 
 def test_reads_from_other_members_take_no_room_of_uploads(tmp_path: Path) -> None:
-    """Scenarios 45, 65: a node that was just added has no blobs, and its collector may not come for long."""
+    """A new node reads all blobs from peers, and Python may not collect those buffers for long."""
 
     async def test(made: list[Node]) -> None:
         stored = await made[1].put(blob(1), body(MIB))
@@ -206,7 +206,7 @@ def test_reads_from_other_members_take_no_room_of_uploads(tmp_path: Path) -> Non
 
 
 def test_parts_whose_client_waits_hold_nothing() -> None:
-    """Scenario 65: most large objects are in parts, and a crowd of slow clients is served in turns."""
+    """Most large objects are multipart, and many slow clients share a few slots."""
     opened: list[int] = []
 
     async def open_one(segment: Segment, position: int) -> SourceStream:
@@ -233,7 +233,7 @@ def test_parts_whose_client_waits_hold_nothing() -> None:
 def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 34: nobody waits for its answers, so nothing else would bound what it gathers."""
+    """No write waits for that member, so nothing else would bound its backlog."""
     monkeypatch.setattr(slow_peers, "_BACKLOG_S", 0.0)
 
     async def test(made: list[Node]) -> None:
@@ -252,7 +252,7 @@ def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
 def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: short memory alone refuses none, and the node takes them again by itself."""
+    """A memory shortage alone rejects no replica, and the node recovers by itself."""
     monkeypatch.setattr(server, "_BEHIND_S", 0.0)
 
     async def test(made: list[Node]) -> None:
@@ -278,14 +278,14 @@ def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_
 def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: a holder keeps blocks for each answer, and 300 at a time through a returning node had its gateway killed."""
+    """A holder buffers blocks for each response, so hundreds at once could exhaust its memory."""
     monkeypatch.setattr(fetch, "_TURN_S_MAX", 60.0)
 
     async def test(made: list[Node]) -> None:
         reader, holder = made
         data = body(300_000)
         stored = await holder.put(blob(0), data)
-        connected: list[NodeId] = []  # each answer under way has a connection of its own
+        connected: list[NodeId] = []  # Each response in flight has its own connection.
         holder.server._admit = connected.append
 
         read = await asyncio.gather(*(reader.read(stored, [holder]) for _ in range(60)))
@@ -299,7 +299,7 @@ def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(
 def test_reads_that_a_holder_leaves_waiting_hold_up_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They kept their turns until their time-outs, eight after eight."""
+    """Otherwise stalled reads would hold their slots until they time out, eight at a time."""
 
     async def test(made: list[Node]) -> None:
         reader, holder = made
@@ -340,7 +340,7 @@ def test_reads_go_round_a_disk_that_is_behind(
 
 
 def test_a_cancelled_call_keeps_no_connection(tmp_path: Path) -> None:
-    """P18: a resync that is called off cancels sixteen at once."""
+    """P18: a cancelled resync cancels sixteen calls at once."""
 
     async def test(made: list[Node]) -> None:
         asker, holder = made
@@ -396,12 +396,13 @@ def test_a_cancelled_open_keeps_no_descriptor(
 def test_a_connection_that_asks_for_nothing_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P18: a member that lost its power closes none, and the port takes only so many."""
+    """P18: a member that lost power closes nothing, and the port has a connection limit."""
     monkeypatch.setattr(server, "_SILENT_S_MAX", 0.2)
 
     async def test(made: list[Node]) -> None:
         before = _opened()
-        with suppress(PeerUnreachable):  # a busy machine may take that long for the request
+        # On a busy machine, the request itself may exceed the timeout.
+        with suppress(PeerUnreachable):
             await made[0].peers.try_out(made[1].address)
         await until(lambda: _opened() <= before)
         monkeypatch.undo()

@@ -1,4 +1,4 @@
-"""Nodes' blob parts in one process, joined by real sockets on loopback."""
+"""The blob components of several nodes in one process, connected over loopback sockets."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ KEY = b"a cluster key of 32 bytes length"
 
 
 def listener() -> socket.socket:
-    """A listening socket on a port that node ports may have."""
+    """Return a listening socket on a port in the range for test nodes."""
     for _ in range(200):
         opened = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         try:
@@ -46,7 +46,7 @@ def node_id(number: int) -> NodeId:
 
 
 class Node:
-    """One node: its files, its blob port, and what it does with its peers."""
+    """One node's blob files, blob port, client, writer and reader."""
 
     def __init__(
         self, number: int, path: Path, *, key: bytes = KEY, cluster: bytes = CLUSTER
@@ -107,7 +107,7 @@ class Node:
         await self.server.start(self._listener)
 
     async def stop_serving(self) -> None:
-        """From outside: the node is dead."""
+        """Stop the server, so that the node looks dead to its peers."""
         await self.server.close()
 
     async def close(self) -> None:
@@ -122,7 +122,7 @@ class Node:
         return self.path / f"{blob_id[-1]:02x}" / blob_id.hex()
 
     def stored(self) -> list[str]:
-        """Names of all blobs and temporary files on this disk."""
+        """Return the names of all blobs and temporary files on this disk."""
         return sorted(
             file.name
             for directory in self.path.iterdir()
@@ -150,7 +150,7 @@ class Node:
         quorum: int = 2,
         step: int = 100_000,
     ) -> WrittenBlob:
-        """Only ``quorum`` copies are certain when this returns; who is later counts as suspect, and is read from last."""
+        """Write a blob. Only ``quorum`` replicas are certain, and later members become suspect."""
         return await self.writer.write(
             chunked(data, step),
             blob_id=blob_id,
@@ -184,7 +184,7 @@ async def chunked(data: bytes, step: int) -> AsyncIterator[bytes]:
 
 @asynccontextmanager
 async def nodes(path: Path, count: int) -> AsyncIterator[list[Node]]:
-    """``count`` nodes that serve their blob ports."""
+    """Start ``count`` nodes that serve their blob ports."""
     made = [Node(number, path / f"n{number}") for number in range(1, count + 1)]
     try:
         for node in made:
@@ -220,7 +220,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 class DeafPeer:
-    """A member that takes a connection and a PUT, and then reads nothing: a paused process."""
+    """A member that accepts a PUT and then reads nothing, like a paused process."""
 
     def __init__(self, real: Node) -> None:
         self._real = real
@@ -234,7 +234,8 @@ class DeafPeer:
             self._writers.append(writer)
             far_reader, far_writer = await asyncio.open_connection(host, int(port))
             self._writers.append(far_writer)
-            for _ in range(3):  # hello and challenge, proof and ready, request and go-ahead
+            # The exchanges are HELLO/CHALLENGE, PROOF/READY and REQUEST/ACCEPTED.
+            for _ in range(3):
                 far_writer.write(await reader.read(65536))
                 writer.write(await far_reader.read(65536))
 

@@ -1,4 +1,4 @@
-"""Copies let clients have the core, and do not starve by it (docs/decisions/0054)."""
+"""Background jobs yield the CPU to client requests without starving."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.skipif(
 def test_a_job_gives_way_while_that_is_cheap(
     monkeypatch: pytest.MonkeyPatch, others_s: float, turns: int, policy: int
 ) -> None:
-    """Copies restore what a cluster may lose: where others always want the core, they take their share."""
+    """Resync restores redundancy, so it must get its share of a saturated core."""
     given: list[float] = []
     monkeypatch.setattr(background_priority, "_sched_yield", lambda: given.append(others_s))
     monkeypatch.setattr(background_priority, "perf_counter", lambda: sum(given))
@@ -34,7 +34,7 @@ def test_a_job_gives_way_while_that_is_cheap(
 
 
 def test_the_policy_that_an_operator_chose_stays() -> None:
-    """`CPUSchedulingPolicy=idle`: copies do not rise above the rest of the node."""
+    """With ``CPUSchedulingPolicy=idle``, background jobs must not outrank the rest of the node."""
 
     def policies() -> tuple[int, int]:
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
@@ -43,5 +43,5 @@ def test_the_policy_that_an_operator_chose_stays() -> None:
             meanwhile = os.sched_getscheduler(0)
         return meanwhile, os.sched_getscheduler(0)
 
-    with ThreadPoolExecutor(1) as pool:  # the way back from idle takes privileges
+    with ThreadPoolExecutor(1) as pool:  # Leaving the idle policy requires privileges.
         assert pool.submit(policies).result() == (os.SCHED_IDLE, os.SCHED_IDLE)

@@ -1,4 +1,4 @@
-"""Blob files on a real disk: durable or nothing, verified or refused (design 9; faults 37, 40, 41, 47-49)."""
+"""Blob files on a real disk: writes are durable or absent, and reads are verified."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def blob(number: int) -> BlobId:
 
 
 def body(size: int, seed: int = 1) -> bytes:
-    """Bytes that differ from block to block."""
+    """Return bytes that differ from block to block."""
     unit = b"".join((seed * 7919 + i).to_bytes(8, "big") for i in range(4099))
     return (unit * (size // len(unit) + 1))[:size]
 
@@ -85,7 +85,7 @@ SIZES = (0, 1, 17 * KIB, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 3 * BLOC
 
 @pytest.mark.parametrize("size", SIZES)
 def test_what_was_stored_is_read(bed: Bed, size: int) -> None:
-    """P7: every byte of every size comes back, with the length and checksum that the catalog will name."""
+    """P7: a blob of any size reads back exactly, with the expected length and checksum."""
     data = body(size)
 
     stored = bed.run(bed.put(blob(1), data))
@@ -98,7 +98,7 @@ def test_what_was_stored_is_read(bed: Bed, size: int) -> None:
 
 
 def test_aligned_pieces_take_the_direct_way(bed: Bed) -> None:
-    """Large bodies go past the page cache where their memory allows it, and are the same bytes."""
+    """Large aligned bodies use direct I/O and read back unchanged."""
     data = body(5 * MIB + 77)
 
     async def put() -> StoredBlob:
@@ -117,7 +117,7 @@ def test_aligned_pieces_take_the_direct_way(bed: Bed) -> None:
 
 
 def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
-    """P17, P18: short of memory, each writes what it has; else all would hold a little and wait for room for more."""
+    """P17, P18: when memory is short each body flushes, instead of all waiting for more memory."""
 
     async def put() -> None:
         async with AsyncExitStack() as stack:
@@ -136,7 +136,7 @@ def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
 @pytest.mark.parametrize("is_dropped", [False, True])
 @pytest.mark.parametrize("size", [1, MIB, 2 * MIB + 77])
 def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, size: int, is_dropped: bool) -> None:
-    """P7: also the last one, which fills no pages, and those of a file that has lost its name meanwhile."""
+    """P7: this includes a partial last page, and a file that was unlinked meanwhile."""
     data = body(size)
 
     async def read() -> bytes:
@@ -151,12 +151,12 @@ def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, size: int, is_droppe
 
 
 def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A file system that opens for direct I/O and then refuses the write still stores the blob."""
+    """The blob is stored even if the file system accepts O_DIRECT and then rejects the write."""
     bed = Bed(tmp_path)
     real = os.open
 
     def refusing(path: str, flags: int, mode: int = 0o777) -> int:
-        # O_RDONLY makes each write fail; it stands for EINVAL, given below.
+        # O_RDONLY makes each write fail. The error is turned into EINVAL below.
         return real(
             path, flags & ~(os.O_DIRECT | os.O_WRONLY) if flags & os.O_DIRECT else flags, mode
         )
@@ -199,7 +199,7 @@ def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.Monke
     ],
 )
 def test_ranges(bed: Bed, start: int, stop: int) -> None:
-    """P7: a range is exactly its bytes."""
+    """P7: a range read returns exactly the requested bytes."""
     data = body(3 * BLOCK_BYTES + 5)
 
     async def main() -> bytes:
@@ -210,7 +210,7 @@ def test_ranges(bed: Bed, start: int, stop: int) -> None:
 
 
 def test_a_range_reads_only_its_blocks(bed: Bed) -> None:
-    """Damage elsewhere does not cost a range its local copy; damage in its blocks does (mutant M55)."""
+    """Only corruption in the range's own blocks fails a range read (mutant M55)."""
     data = body(3 * BLOCK_BYTES)
     bed.run(bed.put(blob(1), data))
     _flip(bed.file(blob(1)), 2 * BLOCK_BYTES + 10)
@@ -229,7 +229,7 @@ def _flip(path: Path, offset: int) -> None:
 @pytest.mark.parametrize("size", [1, 17 * KIB, BLOCK_BYTES, 3 * BLOCK_BYTES + 5])
 @pytest.mark.parametrize("where", [0.0, 0.3, 0.6, 0.999999])
 def test_flipped_bits_in_the_body(bed: Bed, size: int, where: float) -> None:
-    """P7: Fault 47: not one wrong byte leaves; the blocks before the bad one may."""
+    """P7: no wrong byte is returned, though the blocks before the corrupt one may be."""
     data = body(size)
     bed.run(bed.put(blob(1), data))
     _flip(bed.file(blob(1)), int(where * size))
@@ -252,7 +252,7 @@ def test_flipped_bits_in_the_body(bed: Bed, size: int, where: float) -> None:
 
 @pytest.mark.parametrize("size", [1, BLOCK_BYTES, 3 * BLOCK_BYTES + 5])
 def test_flipped_bits_behind_the_body(bed: Bed, size: int) -> None:
-    """Fault 47: table and footer are under checksums, so the file does not even open."""
+    """Table and footer have checksums, so the file fails to open."""
     bed.run(bed.put(blob(1), body(size)))
     path = bed.file(blob(1))
     whole = path.read_bytes()
@@ -266,7 +266,7 @@ def test_flipped_bits_behind_the_body(bed: Bed, size: int) -> None:
 
 @pytest.mark.parametrize("size", [1, BLOCK_BYTES, 3 * BLOCK_BYTES + 5])
 def test_truncated_and_extended(bed: Bed, size: int) -> None:
-    """Fault 48: a cut, empty or longer file is damage."""
+    """A truncated, empty or extended file is corrupt."""
     bed.run(bed.put(blob(1), body(size)))
     path = bed.file(blob(1))
     whole = path.read_bytes()
@@ -278,7 +278,7 @@ def test_truncated_and_extended(bed: Bed, size: int) -> None:
 
 
 def test_swapped_files(bed: Bed) -> None:
-    """Fault 48: two sound files under each other's names are damage, also of one length."""
+    """Two valid files with swapped names are corrupt, even if their lengths are equal."""
     one, two = blob(1), blob(257)
     bed.run(bed.put(one, body(1000, 1)))
     bed.run(bed.put(two, body(1000, 2)))
@@ -292,14 +292,14 @@ def test_swapped_files(bed: Bed) -> None:
 
 
 def test_missing_is_told_apart_from_damaged(bed: Bed) -> None:
-    """Fault 48: a missing replica is "not here", which a peer answers as such."""
+    """A missing replica raises FileNotFoundError, which a peer reports as NOT_HERE."""
     with pytest.raises(FileNotFoundError):
         bed.run(bed.files.open(blob(1)))
     assert not bed.run(bed.files.exists(blob(1)))
 
 
 def test_not_what_the_catalog_names(bed: Bed) -> None:
-    """P7: a sound file with another length or checksum than the catalog has is damage."""
+    """P7: a valid file whose length or checksum differs from the catalog's is corrupt."""
     stored = bed.run(bed.put(blob(1), b"bytes"))
 
     async def open_as(size: int, crc: bytes) -> None:
@@ -313,7 +313,7 @@ def test_not_what_the_catalog_names(bed: Bed) -> None:
 
 
 def test_read_error_is_a_bad_copy(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fault 41: EIO while reading leads to another replica, not to the end of the process."""
+    """EIO on a read causes failover to another replica and does not stop the process."""
     bed.run(bed.put(blob(1), body(3 * MIB)))
 
     def failing(fd: int, count: int, offset: int) -> bytes:
@@ -326,7 +326,7 @@ def test_read_error_is_a_bad_copy(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_leaving_without_commit_keeps_nothing(bed: Bed) -> None:
-    """Fault 63: a client that goes away in mid-body leaves no file, temporary or other."""
+    """A client that disconnects in mid-body leaves no file, not even a temporary one."""
 
     async def main() -> None:
         with pytest.raises(ConnectionResetError):  # noqa: PT012 - the client is gone in the middle
@@ -343,7 +343,7 @@ def test_leaving_without_commit_keeps_nothing(bed: Bed) -> None:
 
 @pytest.mark.parametrize("point", ["put.spool.written", "put.blob.renamed"])
 def test_cancelled_during_commit_a_whole_copy_stays(bed: Bed, tmp_path: Path, point: str) -> None:
-    """Fault 63, P13: the thread that syncs cannot be cancelled, and a comparison may count what has its name."""
+    """P13: the syncing thread cannot be cancelled, and a comparison may count the renamed file."""
     flag = tmp_path / "paused"
     failpoints.arm(f"{point}=pause:{flag}", test_mode=True)
 
@@ -372,7 +372,7 @@ def test_cancelled_during_commit_a_whole_copy_stays(bed: Bed, tmp_path: Path, po
 def test_io_error_ends_the_process(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, call: str, code: int, size: int
 ) -> None:
-    """P19, scenarios 40, 42: an error of a write or sync is fatal, told to the process at once, and nothing is stored."""
+    """P19: a write or sync error is reported as fatal at once, and nothing is stored."""
 
     def failing(*_: object) -> int:
         raise OSError(code, os.strerror(code))
@@ -391,7 +391,7 @@ def test_io_error_ends_the_process(
 def test_a_file_system_that_takes_no_change_ends_the_process(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
-    """P19: EIO or EROFS of a rename is fatal as well, not an error that only its task knows."""
+    """P19: EIO or EROFS from a rename is fatal to the process, not only to its task."""
     bed.run(bed.put(blob(1), b"bytes"))
     _flip(bed.file(blob(1)), 1)
 
@@ -405,7 +405,7 @@ def test_a_file_system_that_takes_no_change_ends_the_process(
 
 
 def test_directory_sync_error_ends_the_process(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P19: the name is not durable without the directory's sync, so its failure counts as much."""
+    """P19: the file name is not durable without the directory fsync, so its failure is fatal."""
 
     def failing(descriptor: int) -> None:
         if os.path.isdir(descriptor):
@@ -419,7 +419,7 @@ def test_directory_sync_error_ends_the_process(bed: Bed, monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize("what", ["inventory", "write"])
 def test_a_directory_that_is_gone_ends_the_process(bed: Bed, what: str) -> None:
-    """P19: blobs that somebody removed under a running node are lost copies, which a checked start finds out."""
+    """P19: blobs removed under a running node are lost replicas, which the restart detects."""
     shutil.rmtree(bed.path)
 
     async def ask() -> None:
@@ -435,7 +435,7 @@ def test_a_directory_that_is_gone_ends_the_process(bed: Bed, what: str) -> None:
 
 
 def test_a_write_names_the_directory_that_is_gone(bed: Bed) -> None:
-    """Not its temporary file, with which nothing is wrong."""
+    """The error must not blame the temporary file, which is fine."""
     directory = bed.file(blob(1)).parent
     directory.rmdir()
 
@@ -445,7 +445,7 @@ def test_a_write_names_the_directory_that_is_gone(bed: Bed) -> None:
 
 @pytest.mark.parametrize("size", [100, 5 * MIB])
 def test_full_disk_is_told_apart(bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
-    """Fault 37: no space refuses this blob, and the process lives on."""
+    """A full disk rejects the blob, and the process keeps running."""
 
     def failing(*_: object) -> int:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -461,7 +461,7 @@ def test_full_disk_is_told_apart(bed: Bed, monkeypatch: pytest.MonkeyPatch, size
 
 
 def test_reserve_is_kept(tmp_path: Path) -> None:
-    """Design 11: blobs are refused long before journal and catalog run out of disk."""
+    """Blobs are rejected well before the journal and the catalog run out of space."""
     bed = Bed(tmp_path, reserve_bytes=1 << 62)
 
     assert bed.files.free_bytes() == 0
@@ -471,7 +471,7 @@ def test_reserve_is_kept(tmp_path: Path) -> None:
 
 
 def test_quarantine(bed: Bed) -> None:
-    """Design 6: a bad copy is put away and its name is free for a good one."""
+    """A corrupt replica is moved away, which frees its name for a valid one."""
     data = body(3 * MIB)
     bed.run(bed.put(blob(1), data))
     _flip(bed.file(blob(1)), 2 * MIB)
@@ -486,7 +486,7 @@ def test_quarantine(bed: Bed) -> None:
 
 
 def test_a_quarantine_that_was_removed_is_made_again(bed: Bed) -> None:
-    """Scenario 47: the bad copy passed for one that is gone already, and stayed counted."""
+    """Otherwise the corrupt replica would look already removed and would stay listed."""
     bed.file(blob(1)).write_bytes(b"rot")
     (bed.path / QUARANTINE).rmdir()
     assert bed.run(bed.files.bad_copies()) == []
@@ -497,7 +497,9 @@ def test_a_quarantine_that_was_removed_is_made_again(bed: Bed) -> None:
 
 
 def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> None:
-    """It counted through all blobs; such a copy may have the last sound block."""
+    """The older release used one counter for all blobs. Its files may hold the last intact
+    block.
+    """
     bed = Bed(tmp_path)
     stored = [bed.run(bed.put(blob(number), body(100, number))) for number in (1, 2)]
     for number, one in zip((7, 9), stored, strict=True):
@@ -513,7 +515,7 @@ def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> 
 
 
 def test_a_sound_copy_is_not_quarantined(bed: Bed) -> None:
-    """A good copy may have replaced the bad one between the read and the quarantine: it stays."""
+    """A valid replica may replace the corrupt one between the read and the quarantine."""
     stored = bed.run(bed.put(blob(1), b"good"))
 
     assert not bed.run(bed.files.quarantine(blob(1)))
@@ -525,7 +527,7 @@ def test_a_sound_copy_is_not_quarantined(bed: Bed) -> None:
 
 
 def test_nothing_leaves_quarantine_by_itself(bed: Bed) -> None:
-    """P7: any of these copies may be the last of its blob, also an older one of a blob that went bad twice."""
+    """P7: any quarantined file may be the last source of a block, even an older one of a blob."""
     for number in (*range(20), 7):
         bed.file(blob(number)).write_bytes(b"rot")
         assert bed.run(bed.files.quarantine(blob(number)))
@@ -539,7 +541,7 @@ def test_nothing_leaves_quarantine_by_itself(bed: Bed) -> None:
 
 
 def test_drop(bed: Bed) -> None:
-    """Design 9: a dropped blob is gone; who has it open reads on; dropping twice is no error."""
+    """A dropped blob is gone, open readers continue, and a second drop is no error."""
     data = body(3 * MIB)
 
     async def main() -> bytes:
@@ -555,7 +557,7 @@ def test_drop(bed: Bed) -> None:
 
 
 def test_pins(tmp_path: Path) -> None:
-    """Protocols 4.6: a pinned blob is not unlinked until the pin ends; a pin holds in every process of the node."""
+    """A pinned blob is not unlinked until the pin expires, by any process of the node."""
     clock = ManualClock()
     bed = Bed(tmp_path, clock=clock)
     sibling = Bed(tmp_path, clock=clock)
@@ -573,7 +575,7 @@ def test_pins(tmp_path: Path) -> None:
 
 
 def test_a_blob_is_dropped_although_the_temporary_directory_is_gone(tmp_path: Path) -> None:
-    """Scenario 38: an operator has made room there; after that no delete made any."""
+    """Deletes must still free space after an operator has removed that directory."""
     bed = Bed(tmp_path)
     bed.run(bed.put(blob(1), b"bytes"))
     shutil.rmtree(tmp_path / TEMPORARY)
@@ -587,7 +589,7 @@ def test_a_blob_is_dropped_although_the_temporary_directory_is_gone(tmp_path: Pa
 def test_without_descriptors_nothing_is_pinned_or_dropped(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 44: whoever asked hears that it does not go now; the blob stays, for the sweep."""
+    """The caller gets Unavailable, and the blob stays for the sweep."""
     bed.run(bed.put(blob(1), b"bytes"))
 
     def refuse(*_: object) -> int:
@@ -602,7 +604,7 @@ def test_without_descriptors_nothing_is_pinned_or_dropped(
 
 
 def test_pins_of_an_earlier_boot_do_not_hold(tmp_path: Path) -> None:
-    """The monotonic clock starts again with the machine: an old pin must not hold for days."""
+    """The monotonic clock restarts at boot, and an old pin must not hold for days."""
     Bed(tmp_path).run(Bed(tmp_path).put(blob(1), b"bytes"))
     before = Bed(tmp_path, clock=ManualClock(monotonic=1_000_000))
     before.run(before.files.pin([blob(1)]))
@@ -612,7 +614,7 @@ def test_pins_of_an_earlier_boot_do_not_hold(tmp_path: Path) -> None:
 
 
 def test_inventory(bed: Bed) -> None:
-    """Design 10: pages in byte order of the id, joined, are exactly what is on the disk."""
+    """The pages are in id order and together list exactly the files on the disk."""
     ids = [blob(number) for number in (5, 1, 300, 256, 77, 2**40)]
 
     async def main() -> list[BlobId]:
@@ -633,9 +635,10 @@ def test_inventory(bed: Bed) -> None:
 def test_an_inventory_syncs_only_directories_with_news(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 34: at half a second a sync, a member was never compared."""
+    """At half a second per fsync, syncing every directory would make each comparison time out."""
     for number in (1, 2):
-        bed.file(BlobId(bytes([number]) * 16)).touch()  # as by a sibling that died before its sync
+        # As if another gateway died before its fsync.
+        bed.file(BlobId(bytes([number]) * 16)).touch()
     synced: list[str] = []
     monkeypatch.setattr(SystemDisk, "fsync_directory", lambda _, path: synced.append(path[-2:]))
 
@@ -647,7 +650,7 @@ def test_an_inventory_syncs_only_directories_with_news(
 
 
 def test_no_page_is_older_than_its_comparison(tmp_path: Path) -> None:
-    """Design 10: a node's gateways take turns in answering, and one may still have what another comparison saw."""
+    """Pages may reach different gateways, and one may still hold another comparison's scan."""
     bed, sibling = Bed(tmp_path), Bed(tmp_path)
 
     async def main() -> list[BlobId]:
@@ -663,7 +666,7 @@ def test_no_page_is_older_than_its_comparison(tmp_path: Path) -> None:
 
 
 def test_leftovers_of_dead_processes_go(bed: Bed) -> None:
-    """P14: what a dead process was writing is removed; what a living sibling writes is not."""
+    """P14: a dead process's temporary files are removed, and a live gateway's are kept."""
     sibling = Bed(bed.path)
     dead = bed.path / TEMPORARY / "00000000deadbeef"
     dead.mkdir()
@@ -685,7 +688,7 @@ def test_leftovers_of_dead_processes_go(bed: Bed) -> None:
 
 
 def test_a_start_on_a_full_disk_makes_room_with_what_the_dead_left(tmp_path: Path) -> None:
-    """Scenario 38: a directory needs a block, and half an upload may have taken the last ones."""
+    """A new directory needs a block, and an interrupted upload may have used the last ones."""
     prepare_directories(str(tmp_path))
     dead, other = tmp_path / TEMPORARY / "00000000deadbeef", tmp_path / "of another program"
 
@@ -709,14 +712,14 @@ def test_a_start_on_a_full_disk_makes_room_with_what_the_dead_left(tmp_path: Pat
 
 
 def test_close_leaves_nothing(bed: Bed) -> None:
-    """P14: a process that ends in order leaves no temporary directory."""
+    """P14: a clean shutdown leaves no temporary directory."""
     bed.run(bed.put(blob(1), b"x"))
     bed.files.close()
     assert list((bed.path / TEMPORARY).iterdir()) == []
 
 
 def test_prepare_may_be_repeated(tmp_path: Path) -> None:
-    """Fault 15: formation that crashed in the middle completes."""
+    """A formation that crashed halfway can be completed."""
     prepare_directories(str(tmp_path))
     (tmp_path / "7f").rmdir()
     prepare_directories(str(tmp_path))
@@ -725,7 +728,7 @@ def test_prepare_may_be_repeated(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM])
 def test_a_shortage_is_no_damage(bed: Bed, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
-    """Faults 44, 45: it must neither quarantine a good copy nor end the process."""
+    """A shortage must neither quarantine a valid replica nor stop the process."""
     bed.run(bed.put(blob(1), b"x"))
     real = os.open
 
@@ -750,7 +753,7 @@ def test_a_shortage_is_no_damage(bed: Bed, monkeypatch: pytest.MonkeyPatch, code
 def test_only_the_disk_speaks_against_a_copy(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, call: str, code: int, speaks_against_it: bool
 ) -> None:
-    """P7: a file that another owner or a lack of memory keeps from being read may be the last copy."""
+    """P7: a file that is unreadable due to permissions or memory may be the last replica."""
     bed.run(bed.put(blob(1), body(3 * MIB)))
     real = getattr(os, call)
 
@@ -773,7 +776,7 @@ def test_only_the_disk_speaks_against_a_copy(
 def test_a_half_written_blob_that_cannot_be_removed_is_tried_again(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 40: the error of its removal took the place of the one that ended the write; later the file stayed until the next start."""
+    """The failed unlink must not mask the write's error, nor leave the file until a restart."""
 
     async def write() -> None:
         async with bed.files.create(blob(1)) as sink:
@@ -794,7 +797,7 @@ def test_a_half_written_blob_that_cannot_be_removed_is_tried_again(
 def test_a_copy_that_found_no_descriptor_leaves_nothing(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 44: the one that pulls hears so, and not of a file that was never made."""
+    """The caller sees the shortage, and not an error about a file that was never created."""
 
     def refuse(*_: object) -> int:
         raise OSError(errno.EMFILE, "Too many open files")
@@ -813,7 +816,7 @@ def test_a_copy_that_found_no_descriptor_leaves_nothing(
 def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: a sound copy was reported lost, and a forgotten one was not unlinked."""
+    """Otherwise a valid replica would be reported lost, and a deleted one never unlinked."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(Unavailable, match="out of memory"):
@@ -823,7 +826,7 @@ def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
 def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: it kept its room until the next start, and its task did not end as cancelled."""
+    """The file must not use space until the next start, and the task must end as cancelled."""
 
     async def copy() -> None:
         async with bed.files.create(blob(1), is_copy=True) as sink:
@@ -838,7 +841,7 @@ def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
 
 
 def test_a_write_for_which_no_thread_can_be_started_is_not_done_later(bed: Bed) -> None:
-    """Scenario 45: it was told as a bug, and the next thread stored the blob that nobody waited for."""
+    """The write fails as Unavailable, and a later thread must not store the abandoned blob."""
     with no_new_threads(), pytest.raises(Unavailable, match="out of threads"):
         bed.run(bed.put(blob(1), b"x"))
 
@@ -848,7 +851,7 @@ def test_a_write_for_which_no_thread_can_be_started_is_not_done_later(bed: Bed) 
 
 
 def test_writes_share_the_threads_that_there_are(bed: Bed) -> None:
-    """Scenario 45: one that was told to have failed went on all the same, beside whatever came after it."""
+    """A write must not be reported as failed and then run anyway."""
     bed.run(bed.put(blob(0), b"x"))
     data = body(2 * MIB)
 

@@ -1,4 +1,4 @@
-"""The bytes of a blob file (design 9): every damage shows before a byte is trusted."""
+"""The blob file format: any corruption is detected before a byte is used."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ def _decode(tail: bytes, size: int, blob_id: BlobId = BLOB) -> list[int]:
     [(0, 0), (1, 1), (BLOCK_BYTES, 1), (BLOCK_BYTES + 1, 2), (5 * BLOCK_BYTES, 5)],
 )
 def test_sizes(size: int, blocks: int) -> None:
-    """Design 9: a blob is cut into blocks of 1 MiB, the last may be short."""
+    """A blob consists of 1 MiB blocks, of which the last may be short."""
     assert block_count(size) == blocks
     assert sum(block_size(size, i) for i in range(blocks)) == size
     assert file_bytes(size) == size + 8 * blocks + FOOTER_BYTES
 
 
 def test_golden_bytes() -> None:
-    """On-disk format 1 never changes: a later version must go on reading files of this one."""
+    """On-disk format 1 never changes, because later releases must read these files."""
     tail = _tail(b"SOS" * 5)
 
     assert tail.hex() == (
@@ -58,7 +58,7 @@ def test_golden_bytes() -> None:
 
 
 def test_round_trip() -> None:
-    """What was written is read back: the checksum of each block and of the whole."""
+    """The per-block and whole-body checksums read back as written."""
     body = bytes(BLOCK_BYTES) + b"x" * 100
 
     table = _decode(_tail(body), len(body))
@@ -69,7 +69,7 @@ def test_round_trip() -> None:
 
 
 def test_every_bit_of_the_tail_is_under_a_checksum() -> None:
-    """Fault 48: no single flipped bit of table or footer passes."""
+    """Any single flipped bit in the table or footer is detected."""
     tail = _tail(b"body" * 1000)
     for bit in range(8 * len(tail)):
         damaged = bytearray(tail)
@@ -79,20 +79,20 @@ def test_every_bit_of_the_tail_is_under_a_checksum() -> None:
 
 
 def test_misplaced_file_shows() -> None:
-    """Fault 48: a sound file under another id is damage, for the id is under the checksum."""
+    """A valid file under another id is corrupt, because the checksum covers the id."""
     with pytest.raises(Corruption, match="holds blob"):
         _decode(_tail(b"body"), 4, blob_id=OTHER)
 
 
 @pytest.mark.parametrize("difference", [-1, 1, 8, -4])
 def test_wrong_length_shows(difference: int) -> None:
-    """Fault 48: a file that is longer or shorter than its footer says is damage."""
+    """A file that is longer or shorter than its footer says is corrupt."""
     tail = _tail(b"body")
     with pytest.raises(Corruption, match="length"):
         decode_footer(tail[-FOOTER_BYTES:], BLOB, 4 + len(tail) + difference)
 
 
 def test_short_footer_shows() -> None:
-    """Fault 48: a file without room for a footer is damage, not a crash."""
+    """A file too short for a footer raises Corruption and nothing else."""
     with pytest.raises(Corruption):
         decode_footer(b"x" * (FOOTER_BYTES - 1), BLOB, FOOTER_BYTES - 1)

@@ -1,4 +1,4 @@
-"""Ids of new blobs (decision 102)."""
+"""Generation of blob ids."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class _Highest:
 
 
 def test_no_id_is_made_twice_at_one_index() -> None:
-    """P1: not by two gateways either; and the sweep reads the index from each."""
+    """P1: ids are unique across gateways, and each carries the index that the sweep needs."""
     gateways = [BlobIds(_Drawn(seed)) for seed in range(100)]
 
     made = [
@@ -34,10 +34,10 @@ def test_no_id_is_made_twice_at_one_index() -> None:
 
 
 def test_a_process_that_is_put_back_with_its_memory_makes_other_ids() -> None:
-    """P1: else its next upload would replace, on every member, the blob that followed the snapshot of its machine."""
+    """P1: otherwise a restored VM's next upload would overwrite a later blob on every member."""
     ids = BlobIds(_Drawn(1))
     ids.of_file(7)
-    put_back = copy(ids)  # the kernel's randomness does not go back
+    put_back = copy(ids)  # The kernel's randomness is not restored.
 
     assert ids.of_file(7) != put_back.of_file(7)
 

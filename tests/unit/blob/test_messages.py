@@ -1,4 +1,4 @@
-"""Frames and proofs of the blob port (design 7; faults 28, 56, 85, 86)."""
+"""Frames and authentication proofs of the blob port."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ HELLO = Hello(
 
 
 def test_heads_round_trip() -> None:
-    """Both ends mean the same by the same bytes."""
+    """Request and response heads decode to what was encoded."""
     request = RequestHead(method="GET", target="/blob/00?start=0", has_body=False)
     answer = AnswerHead(
         status=Status.OK, text="t", size_bytes=5 << 30, crc64=2**64 - 1, has_body=True
@@ -61,14 +61,14 @@ def test_heads_round_trip() -> None:
     ],
 )
 def test_malformed_hello(value: object) -> None:
-    """Fault 86: what a stranger sends raises the one declared error."""
+    """Malformed input from an unauthenticated peer raises only WireError."""
     with pytest.raises(WireError):
         decode_hello(pack(value))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x93\x01", b"\xdd\xff\xff\xff\xff", b"\x80" * 20])
 def test_hostile_bytes(data: bytes) -> None:
-    """Fault 86: bombs and garbage raise the one declared error, in every decoder."""
+    """Every decoder raises only WireError for garbage and for decompression bombs."""
     for decode in (decode_hello, decode_request, decode_answer, decode_end):
         with pytest.raises(WireError):
             decode(data)
@@ -78,19 +78,19 @@ def test_hostile_bytes(data: bytes) -> None:
     "value", [[201, "", 0, 0, False], [200, "", -1, 0, False], [200, "", 0, -1, False]]
 )
 def test_answers_out_of_range(value: object) -> None:
-    """Fault 87: an authenticated peer that lies is not believed."""
+    """Out-of-range values are rejected even from an authenticated peer."""
     with pytest.raises(WireError):
         decode_answer(pack(value))
 
 
 def test_caps() -> None:
-    """Fault 86: only DATA may be long, and no longer than a block."""
+    """Only DATA frames may be long, and at most one block."""
     assert length_max(Frame.DATA) == MIB + 8
     assert all(length_max(kind) == HEAD_BYTES_MAX for kind in Frame if kind is not Frame.DATA)
 
 
 def test_proofs_bind_everything() -> None:
-    """Design 7: key, cluster, both incarnations and both nonces are under the proof, and the two sides' proofs differ."""
+    """The proof covers key, cluster, both incarnations and both nonces, and differs per side."""
     hello = encode_hello(HELLO)
     base = Proofs(b"key", hello, b"s" * 16)
     others = [
@@ -116,7 +116,9 @@ def test_proofs_bind_everything() -> None:
 
 
 def test_seal_binds_order() -> None:
-    """Fault 28: a recorded frame is refused in any other place, under any other type, and in the other direction."""
+    """A recorded frame is rejected at another position, as another type, or in reverse
+    direction.
+    """
     proofs = Proofs(b"key", encode_hello(HELLO), b"s" * 16)
     sender = proofs.client_seal()
     first = sender.wrap(Frame.REQUEST, b"content")
@@ -134,7 +136,7 @@ def test_seal_binds_order() -> None:
 
 
 def test_seal_is_over_the_content() -> None:
-    """Fault 85: a changed byte or a cut MAC is refused."""
+    """A changed byte or a truncated MAC is rejected."""
     good = Seal(b"k").wrap(Frame.REQUEST, b"content")
     for bad in (good[:-1] + b"x", b"", good[:15], bytes(16) + b"content"):
         with pytest.raises(WireError):

@@ -1,4 +1,4 @@
-"""Bodies on the blob port over a thin link: who is slow is waited for, who stands still is not."""
+"""Bodies on the blob port over a slow link: a slow peer is tolerated, a stalled one is not."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BLOCK = bytes(MIB)
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """Its time passes only by hand."""
+    """An event loop whose time advances only when the test says so."""
 
     now = 0.0
 
@@ -29,7 +29,7 @@ class Loop(asyncio.SelectorEventLoop):
 
 
 class Link(asyncio.Transport):
-    """A socket: ``carry`` lets some bytes pass, in both directions."""
+    """A fake socket. ``carry`` transfers some bytes in both directions."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,7 +40,7 @@ class Link(asyncio.Transport):
         self.connection.trust(Seal(b"in"), Seal(b"out"))
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """One block is too much."""
+        """Ignore the limits. A single block always pauses writing."""
 
     def is_closing(self) -> bool:
         return False
@@ -82,7 +82,7 @@ End = Callable[[Link], Awaitable[None]]
 
 
 def _run(end: End, bytes_of_seconds: list[int]) -> None:
-    """``end`` must have ended after these seconds; what it raised rises."""
+    """Assert that ``end`` finishes within the given time, and re-raise its error."""
     loop = Loop()
 
     async def run() -> None:
@@ -101,7 +101,7 @@ def _run(end: End, bytes_of_seconds: list[int]) -> None:
 
 @pytest.mark.parametrize("end", [_receive, _send])
 def test_a_block_may_take_minutes(end: End) -> None:
-    """Else its bytes are sent again and again, and a member never has its copies."""
+    """Otherwise the block would be resent forever, and the member would never get its replicas."""
     _run(end, [8 * KIB] * 135)
 
 
@@ -113,7 +113,9 @@ def test_a_block_that_stands_still_or_drips_is_given_up(end: End, bytes_s: int) 
 
 
 def test_an_answer_that_is_broken_off_says_why() -> None:
-    """A member that is far behind passes no barrier, and ends a resync so: nobody is to look for damage then."""
+    """A lagging member fails its barrier and aborts a resync, which must not look like
+    corruption.
+    """
 
     async def receive(link: Link) -> None:
         link.coming = memoryview(FRAME_HEAD.pack(Frame.ABORT, 10) + b"NoMajority")

@@ -1,4 +1,4 @@
-"""What a node takes of its memory, and who is refused before it is gone (scenario 45)."""
+"""A node's memory budgets, and the requests that it rejects before memory runs out."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from sos.service import server_side_copy
 
 
 def test_a_small_machine_gets_less_of_everything() -> None:
-    """256 MiB are enough for one gateway, and what its bodies may hold fits beside the processes."""
+    """256 MiB suffice for one gateway, and its budgets fit beside the idle processes."""
     small, large = sizes_for(256 * MIB, 1), sizes_for(16 * GIB, 4)
 
     assert small.uploads + small.answers <= 96 * MIB
@@ -37,7 +37,7 @@ def test_a_small_machine_gets_less_of_everything() -> None:
     ("groups", "limits", "expected"),
     [
         ("0::/a/b\n", {"a/memory.max": "5000", "a/b/memory.max": "max"}, 5000),
-        ("0::/\n", {"memory.max": "7000"}, 7000),  # in a container
+        ("0::/\n", {"memory.max": "7000"}, 7000),  # In a container.
         ("0::/\n", {"memory.max": "7000", "memory.high": "6000"}, 6000),
         ("4:memory:/x\n0::/\n", {"memory/x/memory.limit_in_bytes": "9000"}, 9000),
         ("4:memory:/not-seen-here\n", {"memory/memory.limit_in_bytes": "9000"}, 9000),
@@ -46,7 +46,7 @@ def test_a_small_machine_gets_less_of_everything() -> None:
 def test_the_tightest_control_group_counts(
     tmp_path: Path, groups: str, limits: dict[str, str], expected: int
 ) -> None:
-    """Version 1 and 2, and groups above the own one."""
+    """Both cgroup versions are read, including ancestor groups."""
     own = tmp_path / "own"
     own.write_text(groups)
     for name, text in limits.items():
@@ -54,11 +54,11 @@ def test_the_tightest_control_group_counts(
         (tmp_path / name).write_text(text + "\n")
 
     assert memory_bytes(str(tmp_path), str(own)) == expected
-    assert memory_bytes(str(tmp_path / "none"), str(own)) > GIB // 4  # the machine's
+    assert memory_bytes(str(tmp_path / "none"), str(own)) > GIB // 4  # The machine's memory.
 
 
 def test_buffers_count_until_their_last_view_is_gone() -> None:
-    """The bytes that a disk or a member has not taken yet."""
+    """A buffer counts until every disk and member has consumed it."""
     before = held_bytes()
     view = aligned_buffer(MIB)[1000:2000]
     assert held_bytes() - before >= MIB
@@ -69,7 +69,7 @@ def test_buffers_count_until_their_last_view_is_gone() -> None:
 
 
 class _Target:
-    """Takes all that is written, or fails with ``error``."""
+    """Accepts every write, or fails with ``error``."""
 
     unsent_bytes = 0
 
@@ -92,7 +92,7 @@ class _Target:
 
 @pytest.mark.parametrize("error", [None, DiskFull], ids=["stalled", "failed"])
 def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None) -> None:
-    """P17, P18: what each of many slow clients keeps would be missing for all; so would what each failed write leaves to the collector."""
+    """P17, P18: pieces kept by slow clients or failed writes would exhaust the shared budget."""
 
     async def run() -> int:
         lane = Lane(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
@@ -110,7 +110,7 @@ def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None)
 def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Scenario 45: SlowDown instead of a wait without end; a small one passes."""
+    """A large copy gets SlowDown instead of waiting forever, and a small one passes."""
     monkeypatch.setattr(server_side_copy, "BODY_IDLE_S_MAX", 0.0)
     copier = server_side_copy.Copier(new_hasher, Executor(), 8 * MIB)
 
@@ -129,7 +129,9 @@ def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
 
 
 def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> None:
-    """Scenario 45: SlowDown for newcomers; uploads under way wait for the disks; over by itself."""
+    """New uploads get SlowDown, running ones wait for the disks, and the node recovers by
+    itself.
+    """
     held = 0
     room = UploadRoom(20 * MIB, held=lambda: held)
 
@@ -146,7 +148,7 @@ def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> N
             await asyncio.wait_for(waiting, 5.0)
             with room.upload():
                 pass
-        held = 20 * MIB  # of replicas that members send
+        held = 20 * MIB  # These bytes belong to replicas that other members send.
         with room.upload():
             pass
 
@@ -154,7 +156,7 @@ def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> N
 
 
 def test_slow_clients_cost_little() -> None:
-    """Scenario 65: thousands of slow uploads fit into an ordinary machine."""
+    """Thousands of slow uploads fit on an ordinary machine."""
     room = UploadRoom(sizes_for(8 * GIB, 2).uploads, held=lambda: 0)
     uploads = [room.upload() for _ in range(1000)]
 
@@ -166,7 +168,7 @@ def test_slow_clients_cost_little() -> None:
 
 
 def test_large_deletes_that_wait_share_a_budget() -> None:
-    """Scenario 45: without a quorum, 40 of 1 MB each had the leader's gateway killed again and again."""
+    """Without a quorum, pending 1 MB DeleteObjects requests could exhaust a gateway's memory."""
     intake = Intake(Executor(), 64 * MIB)
 
     with intake.document(7 * MIB):

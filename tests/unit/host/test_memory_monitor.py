@@ -1,4 +1,4 @@
-"""What a burst left free inside a process goes back to the machine."""
+"""Memory that a burst has freed is returned to the kernel."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _resident_kib() -> int:
 
 @pytest.fixture
 def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
-    """What a gateway does every few seconds, once."""
+    """Run one of the gateway's periodic trims."""
     monkeypatch.setattr(memory_monitor, "_EVERY_S", 0.0)
 
     def once() -> None:
@@ -47,7 +47,7 @@ def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 
 
 def test_free_memory_between_used_one_is_given_back(give_back: Callable[[], None]) -> None:
-    """P18: 60 MiB are free, but something small behind them keeps the heap as large as it was."""
+    """P18: 60 MiB are free, but a small allocation after them keeps the heap from shrinking."""
     pieces = [bytearray(b"x" * 20_000) for _ in range(6_000)]
     kept = pieces[::2]
     del pieces
@@ -58,12 +58,12 @@ def test_free_memory_between_used_one_is_given_back(give_back: Callable[[], None
 
 
 def test_buffers_that_nobody_needs_any_more_go(give_back: Callable[[], None]) -> None:
-    """P18: what one burst of large bodies left free; what goes on being used stays, for new memory is slow."""
+    """P18: buffers from a past burst are freed. Those in use stay, as fresh memory is slow."""
     give_back()
     _fill_blocks(7)
     before = _resident_kib()
     give_back()
-    assert before - _resident_kib() < 3 * 1024  # they were needed since the last time
+    assert before - _resident_kib() < 3 * 1024  # The buffers were needed since the last trim.
     for _ in range(3):
         _fill_blocks(1)
     give_back()
@@ -71,14 +71,14 @@ def test_buffers_that_nobody_needs_any_more_go(give_back: Callable[[], None]) ->
 
 
 def _fill_blocks(count: int) -> None:
-    """So many at a time, with content."""
+    """Allocate and fill the given number of blocks at once."""
     blocks = [block_buffer(BLOCK_BYTES) for _ in range(count)]
     for block in blocks:
         block[:] = b"x" * BLOCK_BYTES
 
 
 def test_figures_that_cannot_be_read_leave_the_last_answer(tmp_path: Path) -> None:
-    """P18: the watch over connections and every newcomer ask; an error would end their turn."""
+    """P18: the connection sweep and every new connection call this, and must not fail."""
     memory = memory_monitor.FreeMemory(0, lambda: None)
     assert memory.is_short()
     unreadable = os.open(tmp_path, os.O_RDONLY)

@@ -1,4 +1,4 @@
-"""Two gateways of one node, over one directory: what is promised of a node holds for both together."""
+"""Two gateways of one node share a directory, and their locks keep them from racing."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ def pair() -> Iterator[Pair]:
 
 
 def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
-    """Scenario 57: a new leader's request reaches the other one. Who waits holds nothing; a turn ends with its process."""
+    """A new leader's request reaches the other gateway. A waiter holds no lock; exit releases
+    it.
+    """
     one, two = (Bed(tmp_path, siblings=siblings).files for siblings in pair)
 
     async def copy(*numbers: int) -> None:
@@ -48,7 +50,7 @@ def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -
 
 
 def test_a_copy_of_the_catalog_is_made_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
-    """Both counted on the same room; and one gave its name to the half written file of the other."""
+    """Otherwise both would rely on the same free space, and rename each other's partial file."""
     gateways = [Served(tmp_path, siblings) for siblings in pair]
 
     async def scenario() -> list[FakeExchange]:
@@ -61,14 +63,15 @@ def test_a_copy_of_the_catalog_is_made_by_one_of_them_at_a_time(tmp_path: Path, 
 
 
 def test_a_replica_is_not_judged_while_it_is_copied(tmp_path: Path, pair: Pair) -> None:
-    """A slow verdict moved the good replica that had come meanwhile."""
+    """Otherwise a slow check could quarantine the valid replica that arrived meanwhile."""
     beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
     beds[0].file(blob(1)).write_bytes(b"rot" * 99)
 
     async def scenario() -> bool:
         async with beds[1].files.copying([blob(1)]):
             late = asyncio.create_task(beds[0].files.quarantine(blob(1)))
-            await asyncio.create_task(beds[0].files.bad_copies())  # the same thread, after it
+            # This runs in the same thread, after the quarantine job.
+            await asyncio.create_task(beds[0].files.bad_copies())
             assert beds[0].file(blob(1)).exists()
             await beds[1].put(blob(1), b"sound")
         return await late
@@ -79,7 +82,7 @@ def test_a_replica_is_not_judged_while_it_is_copied(tmp_path: Path, pair: Pair) 
 
 
 def test_a_replica_is_judged_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
-    """Of two verdicts on it, one moves the file."""
+    """When both find the replica corrupt, only one moves the file."""
     beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
     beds[0].file(blob(1)).write_bytes(b"rot" * 99)
 

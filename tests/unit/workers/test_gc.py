@@ -1,4 +1,4 @@
-"""What a node unlinks by itself: forgotten blobs after a while, orphans below the floor, and nothing else."""
+"""Garbage collection unlinks deleted blobs and orphans below the watermark, and nothing else."""
 
 from __future__ import annotations
 
@@ -77,7 +77,8 @@ class FakeFiles:
     unnamed: set[BlobId] = field(default_factory=set)
     bad: list[BadCopy] = field(default_factory=list)
     scans: int = 0
-    too_large: set[BlobId] = field(default_factory=set)  # for the room that is left
+    # Blobs that do not fit in the remaining space.
+    too_large: set[BlobId] = field(default_factory=set)
 
     async def repairable(self, sizes: dict[BlobId, int]) -> list[BlobId]:
         return [name for name in sizes if name not in self.too_large]
@@ -110,7 +111,7 @@ class FakeFiles:
 
 
 async def _nothing() -> None:
-    """No copies of the catalog here."""
+    """Do nothing, as these tests have no catalog snapshots."""
 
 
 class Bed:
@@ -129,7 +130,7 @@ class Bed:
         )
 
     async def run_until(self, turns: asyncio.Semaphore, count: int) -> None:
-        """Its loops, until they have released ``turns`` so often."""
+        """Run the collector until its loops have released ``turns`` often enough."""
         task = asyncio.ensure_future(self.upkeep.run())
         for _ in range(count):
             await asyncio.wait_for(turns.acquire(), 10)
@@ -139,14 +140,14 @@ class Bed:
         asyncio.run(self.upkeep.unlink_forgotten())
 
     def sweep(self) -> None:
-        """It finds orphans, and after the delay they go."""
+        """Run the sweep that finds orphans and, after the delay, the one that unlinks them."""
         asyncio.run(self.upkeep.sweep())
         self.clock.advance(10.1)
         asyncio.run(self.upkeep.sweep())
 
 
 def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
-    """Design 9: unlinked no sooner than 10 s after this node applied that."""
+    """A blob is unlinked no sooner than 10 s after this node applied its deletion."""
     bed = Bed()
     bed.files.here = {blob(5)}
     bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
@@ -164,7 +165,7 @@ def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
 
 @pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
 def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
-    """Scenario 45: nobody watches its task, and without it no delete would free any space."""
+    """Nothing supervises the task, and without it no delete would free space."""
     bed, turns = Bed(), asyncio.Semaphore(0)
 
     async def short() -> None:
@@ -177,7 +178,7 @@ def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error:
 
 
 def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P14: with millions of files it takes minutes."""
+    """P14: a sweep of millions of files takes minutes."""
     bed, turns = Bed(), asyncio.Semaphore(0)
 
     async def unlink() -> None:
@@ -190,7 +191,7 @@ def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_each_forgotten_blob_has_its_own_delay() -> None:
-    """Design 9: what was forgotten later is unlinked later."""
+    """A blob that was deleted later is unlinked later."""
     bed = Bed()
     bed.files.here = {blob(5), blob(6)}
     bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
@@ -206,10 +207,12 @@ def test_each_forgotten_blob_has_its_own_delay() -> None:
 
 
 def test_many_forgotten_blobs_share_their_delay() -> None:
-    """Scenario 38: each thousand waited 10 s of its own; clients that replaced more than 90 a second filled the disk."""
+    """With a separate delay per page, clients that overwrite 100 blobs a second would fill the
+    disk.
+    """
     bed = Bed()
     bed.catalog.forgotten_rows = [ForgottenBlob(index=n, blob=blob(n)) for n in range(1, 3500)]
-    bed.files.here = {row.blob for row in bed.catalog.forgotten_rows[2000:]}  # as after a restart
+    bed.files.here = {row.blob for row in bed.catalog.forgotten_rows[2000:]}  # As after a restart.
     bed.unlink()
     bed.clock.advance(10.1)
 
@@ -220,7 +223,7 @@ def test_many_forgotten_blobs_share_their_delay() -> None:
 
 
 def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> None:
-    """P14: those rows may be a million."""
+    """P14: there may be a million such rows."""
     bed = Bed()
     bed.files.here, bed.catalog.floor = {blob(5), blob(6)}, 10
     rows = [ForgottenBlob(index=9, blob=blob(5)), ForgottenBlob(index=10, blob=blob(6))]
@@ -236,7 +239,7 @@ def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> Non
 
 
 def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
-    """protocols.md 4.6: unlink skips pinned blobs."""
+    """Unlinking skips pinned blobs and retries them later."""
     bed = Bed()
     bed.files.here = {blob(5), blob(6)}
     bed.files.pinned = {blob(5)}
@@ -254,7 +257,7 @@ def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
 
 
 def test_nothing_is_swept_beside_the_only_copy_of_some_writes() -> None:
-    """P1: the catalog in quarantine names these files."""
+    """P1: the quarantined catalog references these files."""
     bed = Bed()
     bed.files.here, bed.catalog.floor, bed.has_only_copy = {blob(5)}, 10, True
     bed.sweep()
@@ -268,7 +271,7 @@ def test_nothing_is_swept_beside_the_only_copy_of_some_writes() -> None:
 
 
 def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
-    """protocols.md 4.4; P13: a named one never, one that may still be named never."""
+    """P13: the sweep never unlinks a blob that is referenced or may still become referenced."""
     bed = Bed()
     orphan, named, young = blob(5), blob(6), blob(10)
     bed.files.here = {orphan, named, young}
@@ -282,7 +285,7 @@ def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
 
 
 def test_the_sweep_waits_for_readers_on_their_way() -> None:
-    """Design 9: an old blob that was replaced a moment ago looks like an orphan."""
+    """An old blob that was overwritten a moment ago looks like an orphan."""
     bed = Bed()
     bed.files.here, bed.catalog.floor = {blob(5)}, 10
 
@@ -294,7 +297,7 @@ def test_the_sweep_waits_for_readers_on_their_way() -> None:
 
 
 def test_the_sweep_goes_through_all_pages() -> None:
-    """P14: more orphans than a page holds."""
+    """P14: there are more orphans than fit in a page."""
     bed = Bed()
     bed.files.here = {blob(index) for index in range(1, 2501)}
     bed.catalog.named = {blob(7), blob(2400)}
@@ -307,7 +310,9 @@ def test_the_sweep_goes_through_all_pages() -> None:
 
 
 def test_no_sweep_without_a_higher_floor_or_before_its_time() -> None:
-    """A sweep lists every directory: it runs once for a floor, and not with each raise of it."""
+    """A sweep lists every directory, so it runs once per watermark at most, and not for every
+    one.
+    """
     bed = Bed()
     bed.catalog.floor = 3
     bed.sweep()
@@ -323,7 +328,7 @@ def test_no_sweep_without_a_higher_floor_or_before_its_time() -> None:
 
 
 def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
-    """P7: it may have the last sound block; what a leaving member holds counts for nothing (protocols.md 3.6)."""
+    """P7: the file may hold the last intact block. A decommissioning member does not count."""
     bed = Bed()
     forgotten, named, young = (BadCopy(blob(index), str(index)) for index in (5, 6, 10))
     bed.files.bad = [young, named, forgotten]
@@ -343,8 +348,10 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
 
 
 def test_a_bad_copy_stays_until_it_is_replaced() -> None:
-    """P7: of the two that are counted one may be dead, and one have another bad block. At the reserve, without it the blob
-    would be missing like any other, and wait for room."""
+    """P7: one of the two listed holders may be dead, and the other may have a corrupt block.
+
+    On a disk at its reserve, only the quarantined file entitles the repair to space.
+    """
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
@@ -358,7 +365,7 @@ def test_a_bad_copy_stays_until_it_is_replaced() -> None:
 
 
 def test_a_bad_copy_gives_way_to_a_repair_that_does_not_fit_beside_it() -> None:
-    """Also above the reserve: else each would wait for the other for ever."""
+    """This holds above the reserve too. Otherwise repair and cleanup would wait for each other."""
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
@@ -370,11 +377,11 @@ def test_a_bad_copy_gives_way_to_a_repair_that_does_not_fit_beside_it() -> None:
 
 
 def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
-    """P7: the catalog still names this node as a holder if its gateway died before the report."""
+    """P7: the catalog still lists this node as a holder if its gateway died before reporting."""
     bed = Bed()
     copy = BadCopy(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
-    bed.files.too_large = {copy.blob}  # so it does not stay for its repair
+    bed.files.too_large = {copy.blob}  # The file is then not kept for its repair.
     asyncio.run(bed.upkeep.tidy_quarantine())
     assert bed.files.bad == [copy]
 

@@ -1,4 +1,4 @@
-"""Late and lost copies reach the catalog through the member that has them (protocols.md 4.1)."""
+"""Late and lost replicas reach the catalog through the member that they belong to."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def blob(number: int) -> BlobId:
 
 @dataclass
 class Link:
-    """Keeps what is reported."""
+    """Records reports."""
 
     state: NodeState = field(
         default_factory=lambda: NodeState(members=(member(SELF), member(OTHER)))
     )
     reports: list[tuple[list[BlobId], list[BlobId]]] = field(default_factory=list)
-    failures: int = 0  # of the next reports
+    failures: int = 0  # How many of the next reports fail.
     on_failure: Callable[[], None] = lambda: None
 
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
@@ -48,7 +48,7 @@ class Link:
 
 @dataclass
 class Peers:
-    """Keeps what is sent to whom."""
+    """Records the notices sent to each peer."""
 
     sent: list[tuple[NodeId, str, str, bytes]] = field(default_factory=list)
     is_down: bool = False
@@ -65,11 +65,11 @@ class Peers:
 
 @dataclass
 class Files:
-    """Says which blobs are here."""
+    """A fake blob directory."""
 
     present: set[BlobId] = field(default_factory=set)
 
-    failures: int = 0  # of the next looks
+    failures: int = 0  # How many of the next lookups fail.
 
     async def exists(self, blob_id: BlobId) -> bool:
         if self.failures:
@@ -82,7 +82,7 @@ class Files:
 
 
 class Exchange:
-    """A request of another member with ``body``."""
+    """A request from another member, with ``body``."""
 
     def __init__(self, body: bytes) -> None:
         self._body = body
@@ -100,7 +100,7 @@ class Exchange:
 
 @dataclass
 class Server:
-    """Keeps the route."""
+    """Records the registered route."""
 
     handler: Any = None
 
@@ -124,14 +124,14 @@ def notices(
 
 
 async def settled(work: HolderNotices) -> None:
-    """Wait until everything gathered so far was sent."""
+    """Wait until all pending reports have been sent."""
     task = work.sending
     if task is not None:
         await task
 
 
 def test_own_late_and_lost_copies_are_reported_together() -> None:
-    """This node reports its own copies, in one report for a moment."""
+    """Events that are close in time share one report."""
     link, peers = Link(), Peers()
 
     async def run() -> None:
@@ -148,7 +148,7 @@ def test_own_late_and_lost_copies_are_reported_together() -> None:
 
 
 def test_a_lost_copy_counts_once_however_often_it_is_asked_for() -> None:
-    """Five reads of one blob that is bad everywhere had every disk called dying."""
+    """Repeated reads of one corrupt blob must not make the disk look as if it were failing."""
     metrics = Metrics()
 
     async def run() -> None:
@@ -165,7 +165,7 @@ def test_a_lost_copy_counts_once_however_often_it_is_asked_for() -> None:
 
 
 def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Quarantined and owed, also while there is no leader; the disk has the last word."""
+    """The report is retried while there is no leader, and reflects the disk's current state."""
     monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
     link, files = Link(failures=2), Files(present={blob(3)})
 
@@ -173,7 +173,7 @@ def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyP
         work = notices(link, Peers(), files)
 
         def meanwhile() -> None:
-            files.present.add(blob(2))  # made again
+            files.present.add(blob(2))  # The replica was replaced.
             work.lost(blob(4))
 
         link.on_failure = meanwhile
@@ -190,7 +190,7 @@ def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyP
 
 
 def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fault 44: without descriptors nobody can say whether it was made again; the notice waits for that."""
+    """Without file descriptors the replica's state is unknown, so the report waits."""
     monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
     link = Link()
 
@@ -206,7 +206,7 @@ def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.Monkey
 
 
 def test_a_late_copy_that_went_meanwhile_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P7: another gateway found it bad while there was no leader, and its word may have come first."""
+    """P7: another gateway may have found the replica corrupt and reported that first."""
     monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
     files = Files(present={blob(1)})
     link = Link(failures=1, on_failure=files.present.clear)
@@ -222,7 +222,7 @@ def test_a_late_copy_that_went_meanwhile_is_not_counted(monkeypatch: pytest.Monk
 
 
 def test_another_members_late_copies_are_told_to_it() -> None:
-    """Only a member itself reports its copies; who left the list is not asked."""
+    """Only a member itself reports its replicas. A removed member gets no notice."""
     link, peers = Link(), Peers()
 
     async def run() -> None:
@@ -239,7 +239,7 @@ def test_another_members_late_copies_are_told_to_it() -> None:
 
 
 def test_a_notice_that_cannot_be_delivered_is_dropped() -> None:
-    """The member owes the blob until it reports it: a lost notice costs time only."""
+    """A lost notice only costs time, because the replica stays listed as missing."""
     link, peers = Link(), Peers(is_down=True)
 
     async def run() -> None:
@@ -253,7 +253,7 @@ def test_a_notice_that_cannot_be_delivered_is_dropped() -> None:
 
 
 def test_a_member_that_is_told_reports_only_what_it_holds() -> None:
-    """A notice is a hint, the disk is the truth."""
+    """A notice is only a hint, and the disk decides."""
     link, peers, server = Link(), Peers(), Server()
     told = Exchange(blob(1) + blob(2))
 
@@ -270,7 +270,7 @@ def test_a_member_that_is_told_reports_only_what_it_holds() -> None:
 
 
 def test_nonsense_is_refused() -> None:
-    """A body that is no list of ids changes nothing."""
+    """A body that is not a list of ids changes nothing."""
     link, server = Link(), Server()
     told = Exchange(b"x" * 17)
 
@@ -286,7 +286,7 @@ def test_nonsense_is_refused() -> None:
 
 
 def test_addresses_follow_the_list_and_its_overrides() -> None:
-    """Every change of the list is seen; tests may redirect one member's link."""
+    """Every change of the member list is seen, and tests may redirect one member's address."""
     link = Link()
     members = MemberAddresses(cast("Any", link), {"n2": "proxy:9"})
 

@@ -1,4 +1,4 @@
-"""The leader's comparison and the member's pulls: what is asked, what is reported, what is repeated."""
+"""Resync: the leader's comparison, the member's pulls, and their reports and retries."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def blob(number: int) -> BlobId:
 
 @dataclass
 class FakeCatalog:
-    """The catalog of the cluster: both gateways see it at once."""
+    """The cluster's catalog, which both gateways see without delay."""
 
     rows: dict[BlobId, BlobRecord] = field(default_factory=dict)
     owes: dict[BlobId, int] = field(default_factory=dict)
@@ -76,14 +76,14 @@ class FakeCatalog:
     def is_owed(self, node: NodeId, name: BlobId) -> bool:
         return node == N2 and name in self.owes
 
-    # the access of a gateway
+    # The catalog client's interface.
     def peek(self, query: Callable[[Any], Any]) -> Any:
         return query(self)
 
     async def read(self, query: Callable[[Any], Any]) -> Any:
         return query(self)
 
-    # the view
+    # The view's interface.
     def blob_file(self, name: BlobId) -> BlobRecord | None:
         return self.rows.get(name)
 
@@ -116,7 +116,7 @@ class FakeCatalog:
             bytes_owed=sum(self.owes.values()),
         )
 
-    # the link of the member
+    # The interface of the member's link.
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
         if self.refuses_reports:
             raise Unavailable("no leader")
@@ -132,7 +132,7 @@ class FakeCatalog:
 
 
 class LateView:
-    """The leader's own view of the catalog, which is brought up to date by barriers, and by a test that says so."""
+    """The leader's view of the catalog, which catches up only at barriers or on request."""
 
     def __init__(self, catalog: FakeCatalog) -> None:
         self._catalog = catalog
@@ -151,7 +151,7 @@ class LateView:
 
 @dataclass
 class FakeBundles:
-    """What holders give together: nothing, as older ones do, unless a test says so."""
+    """A fake batch reader. By default it supplies nothing, like holders of an older release."""
 
     disk: FakeDisk
     gives: frozenset[BlobId] = frozenset()
@@ -176,7 +176,7 @@ class FakeBundles:
 
 @dataclass
 class FakeDisk:
-    """The member's files and its reader of other holders."""
+    """The member's blob files and its replica puller."""
 
     here: set[BlobId] = field(default_factory=set)
     pulled: list[BlobId] = field(default_factory=list)
@@ -221,12 +221,12 @@ class FakeDisk:
 
 
 class Peers:
-    """Carries the leader's requests to the member's puller, as the blob port does."""
+    """Forwards the leader's requests to the member's puller, as the blob port does."""
 
     def __init__(self, disk: FakeDisk, puller: Puller) -> None:
         self._disk, self._puller = disk, puller
         self.requests: list[int] = []
-        self.comparisons: list[str] = []  # of each page
+        self.comparisons: list[str] = []  # The token of each inventory page.
         self.cut_after: int | None = None
 
     async def inventory(
@@ -257,7 +257,7 @@ class Peers:
 
 
 class Bed:
-    """A leader n1 and a returned member n2."""
+    """A leader n1 and a restarted member n2."""
 
     def __init__(self) -> None:
         self.catalog, self.disk, self.metrics = FakeCatalog(), FakeDisk(), Metrics()
@@ -299,7 +299,7 @@ class Bed:
 def test_the_full_comparison_finds_what_the_catalog_does_not_owe() -> None:
     """The full comparison alone finds every missing blob."""
     bed = Bed()
-    bed.catalog.name(*range(1, 20), holders=(N1, N2))  # the catalog says that all is here
+    bed.catalog.name(*range(1, 20), holders=(N1, N2))  # The catalog lists all blobs on both nodes.
     bed.disk.here = {blob(3), blob(19), blob(99)}
 
     values = bed.run()
@@ -312,7 +312,7 @@ def test_the_full_comparison_finds_what_the_catalog_does_not_owe() -> None:
 @settings(max_examples=40, deadline=None)
 @given(named=st.sets(st.integers(1, 40)), here=st.sets(st.integers(1, 40)))
 def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) -> None:
-    """Whatever the pages of either side hold: exactly what is named and not here is copied."""
+    """Whatever the page boundaries, exactly the referenced blobs that are absent are pulled."""
     bed = Bed()
     bed.catalog.name(*named)
     bed.disk.here = {blob(n) for n in here}
@@ -325,7 +325,7 @@ def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) 
 
 
 def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
-    """The inventory is of its beginning: every newer blob was read again by the member, for as long as clients wrote."""
+    """Blobs newer than the inventory are skipped, or the member would reread every new blob."""
     bed = Bed()
     bed.catalog.name(*range(1, 600), holders=(N1, N2))
     bed.disk.here = set(bed.catalog.rows)
@@ -345,7 +345,7 @@ def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
 
 
 def test_a_member_without_room_fetches_nothing() -> None:
-    """Scenario 37: all that it lacks was sent to it twice, and thrown away; what lies there already it tells."""
+    """Nothing is sent only to be discarded, but files that are already present are reported."""
     bed = Bed()
     bed.catalog.name(1, 2, 3)
     bed.disk.here, bed.disk.is_low = {blob(2)}, True
@@ -357,7 +357,7 @@ def test_a_member_without_room_fetches_nothing() -> None:
 
 
 def test_all_pages_belong_to_one_comparison_and_to_no_other() -> None:
-    """By that a member's gateways know which of their scans are too old."""
+    """The token tells a member's gateways which of their scans are too old."""
     bed = Bed()
     bed.disk.here = {blob(n) for n in range(1, 6)}
     bed.catalog.name(*range(1, 6), holders=(N1, N2))
@@ -371,7 +371,7 @@ def test_all_pages_belong_to_one_comparison_and_to_no_other() -> None:
 
 
 def test_an_inventory_that_does_not_ascend_fails_the_comparison() -> None:
-    """A member with a bug must not keep the leader in a merge without end."""
+    """A buggy member must not keep the leader in an endless merge."""
     bed = Bed()
     bed.catalog.name(*range(1, 4))
 
@@ -384,7 +384,7 @@ def test_an_inventory_that_does_not_ascend_fails_the_comparison() -> None:
 
 
 def test_a_copy_that_nobody_counted_is_reported_and_not_copied() -> None:
-    """Scenario 7: resync counts its copy, copies no byte twice."""
+    """Resync reports an unlisted replica without transferring it again."""
     bed = Bed()
     bed.catalog.name(1, 2)
     bed.disk.here = {blob(1)}
@@ -396,7 +396,7 @@ def test_a_copy_that_nobody_counted_is_reported_and_not_copied() -> None:
 
 
 def test_the_owed_list_is_enough_between_comparisons() -> None:
-    """Design 10: the owed list only saves time: nothing else is asked for."""
+    """Between comparisons, only the replicas listed as missing are requested."""
     bed = Bed()
     bed.catalog.name(1, 2, holders=(N1, N2))
     bed.catalog.name(3)
@@ -407,7 +407,7 @@ def test_the_owed_list_is_enough_between_comparisons() -> None:
 
 
 def test_progress_counts_blobs_and_bytes() -> None:
-    """Design 10: with progress and ETA."""
+    """The reports carry what the status needs for progress and an ETA."""
     bed = Bed()
     bed.catalog.name(*range(1, 11))
 
@@ -420,7 +420,9 @@ def test_progress_counts_blobs_and_bytes() -> None:
 
 
 def test_the_total_is_told_from_the_start() -> None:
-    """Design 10: also of a new member, which owes nothing yet, and of one that has half of all blobs."""
+    """This holds for a new member with an empty missing list, and for one with half of the
+    blobs.
+    """
     bed = Bed()
     bed.catalog.name(*range(1, 4 * RESYNC_BATCH_BLOBS + 1))
     bed.catalog.owes.clear()
@@ -441,7 +443,7 @@ def test_the_total_is_told_from_the_start() -> None:
 
 
 def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
-    """It has all the old blobs: for most of its resync it was told that two seconds were left."""
+    """Such a member has all the old blobs, so extrapolation alone would underestimate the total."""
     bed, old = Bed(), 20 * RESYNC_BATCH_BLOBS
     bed.catalog.name(*range(1, old), holders=(N1, N2))
     bed.disk.here = set(bed.catalog.rows)
@@ -453,7 +455,7 @@ def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
 
 
 def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
-    """The leader warns of a job that is silent for minutes."""
+    """The leader warns about a job that is silent for minutes."""
     bed = Bed()
     bed.catalog.name(*range(1, 5000), holders=(N1, N2))
     bed.disk.here = set(bed.catalog.rows)
@@ -465,7 +467,10 @@ def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
 
 @pytest.mark.parametrize("size", [SIZE, 16 * MIB])
 def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
-    """A disk that loses files raised no alert, for they were made again before a scrub came by. Owed ones are no loss."""
+    """A disk that loses files must raise an alert even if resync replaces them before a scrub.
+
+    Replicas that were listed as missing are not losses.
+    """
     bed = Bed()
     bed.catalog.name(1, 2, 3, holders=(N1, N2), size=size)
     bed.catalog.name(4, 5, size=size)
@@ -478,7 +483,7 @@ def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
 
 @pytest.mark.parametrize("full", [True, False])
 def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
-    """A member that lacked 1.3 GiB was told of 33."""
+    """A few large blobs at the start must not inflate the estimated total."""
     bed = Bed()
     bed.catalog.name(1, 2, 3, 4, size=400 * MIB)
     bed.catalog.name(*range(5, 85))
@@ -489,7 +494,7 @@ def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
 
 
 def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> None:
-    """Design 10: one lost blob must not keep a member in comparisons for ever."""
+    """One lost blob must not keep a member in comparisons forever."""
     bed = Bed()
     bed.catalog.name(1, 2, 3, 4, holders=(N1, N2))
     bed.disk.errors = {
@@ -507,9 +512,10 @@ def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> N
 
 
 def test_a_leader_that_is_behind_finds_and_sees_what_is_missing() -> None:
-    """protocols.md 3.6: whoever holds a blob alone leaves when the leader's catalog shows no debt."""
+    """A blob's sole holder may be removed once the leader's catalog shows no missing replicas."""
     bed = Bed()
-    bed.catalog.name(1, holders=(N1, N2))  # not applied at the leader yet, and lost by n2
+    # The leader has not applied this yet, and n2 has lost the file.
+    bed.catalog.name(1, holders=(N1, N2))
     bed.disk.errors = {blob(1): Unavailable("n1 is away")}
 
     bed.run()
@@ -519,7 +525,7 @@ def test_a_leader_that_is_behind_finds_and_sees_what_is_missing() -> None:
 
 
 def test_a_report_that_was_not_committed_fails_the_job() -> None:
-    """protocols.md 4.1: a copy counts only once the catalog has it; the next comparison counts it."""
+    """A replica counts only once the catalog lists it. The next comparison reports it again."""
     bed = Bed()
     bed.catalog.name(1, 2)
     bed.catalog.refuses_reports = True
@@ -536,7 +542,7 @@ def test_a_report_that_was_not_committed_fails_the_job() -> None:
 
 
 def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
-    """Each report is an entry of the log that every member syncs."""
+    """Each report is a log entry that every member must sync."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
     with patch.object(puller_module, "_GATHER_S", 3600):
@@ -545,7 +551,7 @@ def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
 
 
 def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
-    """Scenario 57: what was pulled is not pulled again."""
+    """Blobs that were already pulled are not pulled again."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
     bed.peers.cut_after = 3
@@ -561,12 +567,12 @@ def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
 
 
 def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
-    """P14: unlinked by whoever comes second: the pull itself, if the file came after the others were unlinked."""
+    """P14: the pull unlinks the file itself if it arrives after garbage collection has passed."""
     bed = Bed()
     bed.catalog.name(1, 2, 3)
 
     def forget(name: BlobId) -> None:
-        bed.catalog.rows.pop(blob(2), None)  # while 1 is on its way
+        bed.catalog.rows.pop(blob(2), None)  # Blob 2 is deleted while blob 1 is being pulled.
         bed.catalog.owes.pop(blob(2), None)
         bed.leaders_view.apply()
 
@@ -575,7 +581,7 @@ def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
     values = bed.run()
 
     assert values["failed"] == 0
-    # Nor is it progress: a resync that copied nothing passed for one that goes on, while clients deleted.
+    # A deleted blob is not progress, or a stuck resync would look active while clients delete.
     assert (values["bytes_done"], values["bytes_total"]) == (2 * SIZE, 2 * SIZE)
     assert (values["blobs_done"], values["blobs_total"]) == (2, 2)
     assert bed.disk.here == {blob(1), blob(3)}
@@ -583,7 +589,7 @@ def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
 
 
 def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> None:
-    """Its object was deleted: nobody is to look for damage."""
+    """The object was deleted, so this must not be reported as damage."""
     bed = Bed()
     bed.catalog.name(1)
     bed.disk.on_pull = lambda _: bed.catalog.rows.clear()
@@ -594,7 +600,7 @@ def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> No
 
 
 def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
-    """P7: a read may find the new copy bad, and say so, while its report waits for a leader."""
+    """P7: a read may report the new replica as corrupt while its own report waits for a leader."""
     bed = Bed()
     bed.catalog.name(1, 2)
 
@@ -610,7 +616,7 @@ def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
 
 
 def test_messages_and_parallel_pulls_are_bounded() -> None:
-    """P18: many blobs go in several messages, a few at a time."""
+    """P18: many blobs are split into several requests, with few in flight."""
     bed = Bed()
     bed.catalog.name(*range(1, 3001))
 
@@ -622,7 +628,7 @@ def test_messages_and_parallel_pulls_are_bounded() -> None:
 
 
 def test_small_blobs_are_asked_for_together_and_what_did_not_come_alone() -> None:
-    """Bundles are bounded, copied once, counted; large blobs, and what a holder leaves out, come alone."""
+    """Batches are bounded and counted once. Large and omitted blobs are pulled one by one."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
     bed.catalog.name(200, size=RESYNC_BUNDLE_BLOB_BYTES + 1)
@@ -641,7 +647,7 @@ def test_small_blobs_are_asked_for_together_and_what_did_not_come_alone() -> Non
 
 
 def test_large_blobs_go_in_messages_of_their_own() -> None:
-    """A kill repeats at most what was under way."""
+    """A crash repeats at most the blobs that were in flight."""
     bed = Bed()
     bed.catalog.name(*range(1, 6), size=70 * MIB)
 
@@ -651,7 +657,7 @@ def test_large_blobs_go_in_messages_of_their_own() -> None:
 
 
 def test_the_leader_compares_itself_too() -> None:
-    """A leader may be the one that returned: it asks itself without a connection."""
+    """The leader may be the member that was down, and then pulls without a connection."""
     bed = Bed()
     bed.catalog.name(1, holders=(N1, N2))
     own = Resync(
@@ -671,13 +677,13 @@ def test_the_leader_compares_itself_too() -> None:
 
 
 def test_who_left_the_list_is_not_resynced() -> None:
-    """protocols.md 3: only members count."""
+    """Only current members are resynced."""
     with pytest.raises(Unavailable):
         Bed().run(node=NodeId("n9@0000000000000009"))
 
 
 def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> None:
-    """Ten thousand kept three gateways busy and filled their logs, and what could be had waited behind them."""
+    """Retrying thousands of lost blobs would fill the logs and delay the recoverable ones."""
     bed, count = Bed(), 2 * RESYNC_BATCH_BLOBS
     bed.catalog.name(*range(1, count + 1), holders=())
     bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))
@@ -689,7 +695,7 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
         return sum(bed.peers.requests)
 
     async def passes() -> None:
-        assert await tried(full=False) == count  # bad copies may make a good one
+        assert await tried(full=False) == count  # Quarantined replicas may allow a rebuild.
         bed.catalog.name(count + 1)
         assert await tried(full=False) < 100
         assert bed.disk.pulled == [blob(count + 1)]
@@ -700,7 +706,7 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
 
 
 def test_once_a_blob_that_nobody_held_is_made_after_all_the_others_are_tried_again() -> None:
-    """Room came back, or a disk reads again: thousands were made 32 at a time, with up to half a minute in between."""
+    """Once space or a disk has recovered, the blobs must not be retried only 32 at a time."""
     bed, count = Bed(), 100
     bed.catalog.name(*range(1, count + 1), holders=())
     bed.disk.errors = dict.fromkeys(bed.catalog.rows, Corruption("no good copy"))

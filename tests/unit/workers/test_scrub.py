@@ -1,4 +1,4 @@
-"""The scrub of one node over real blob files: what is found, put away, reported, and counted as made again."""
+"""Scrub over real blob files: detection, quarantine, reporting and repair."""
 
 from __future__ import annotations
 
@@ -51,11 +51,12 @@ def body(number: int, size: int) -> bytes:
 
 
 class Catalog:
-    """The rows as this gateway sees them; its own view."""
+    """A fake catalog that also serves as its own view."""
 
     def __init__(self) -> None:
         self.rows: dict[BlobId, BlobRecord] = {}
-        self.unapplied: dict[BlobId, BlobRecord] = {}  # rows that a barrier brings
+        # Rows that become visible at the next barrier.
+        self.unapplied: dict[BlobId, BlobRecord] = {}
         self.checked: list[bytes] = []
         self.is_rotten = False
 
@@ -83,10 +84,11 @@ class Catalog:
         return [OwedBlob(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
 
     def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
-        """Three pages of records, the last of them damaged if ``is_rotten``."""
+        """Return three pages of records. With ``is_rotten``, the last one is corrupt."""
         self.checked.append(after)
         if self.is_rotten and after == b"\x02":
-            raise Unavailable("the catalog of this node is damaged")  # as the access says it
+            # The catalog client raises the same error.
+            raise Unavailable("the catalog of this node is damaged")
         return (bytes([after[0] + 1 if after else 1]), 100) if after != b"\x02" else (None, 50)
 
     def last_key_of(self, table: bytes) -> bytes:
@@ -129,12 +131,12 @@ def _die(error: FatalStop) -> None:
 
 
 async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
-    """Nobody has any."""
+    """A pull that finds no replica anywhere."""
     yield Outcomes([Pulled(name, is_here=False) for name in blobs])
 
 
 class Bed:
-    """One node's scrub; ``repair`` stands for report and resync."""
+    """One node's scrub. ``repair`` stands in for the report and the resync."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -196,7 +198,7 @@ class Bed:
         self.catalog.rows[name] = replace(row, holders=tuple(h for h in row.holders if h != N1))
 
     def repair(self, name: BlobId) -> None:
-        """What the report of the loss and the resync after it bring about."""
+        """Apply the effects of the loss report and the following resync."""
         self.drop_holder(name)
         asyncio.get_running_loop().create_task(
             self.store(int.from_bytes(name), len(self.bodies[name]))
@@ -224,7 +226,7 @@ def _flip(path: Path, offset: int) -> None:
 
 
 def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None:
-    """Scenarios 47, 48: a flipped bit, a file cut short, a missing one, two swapped; the sound ones stay."""
+    """Scrub finds a flipped bit and truncated, missing and swapped files, and keeps valid ones."""
 
     async def work() -> dict[str, Any]:
         for number in range(1, 9):
@@ -237,7 +239,7 @@ def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None
         bed.path(5).write_bytes(third)
         async with bed.files.create(
             blob(6)
-        ) as sink:  # whole in itself, and not what the catalog names
+        ) as sink:  # The file is valid in itself but does not match the catalog.
             await sink.write(b"other bytes".ljust(20 * KIB))
             await sink.commit()
         bed.on_lost = bed.repair
@@ -258,7 +260,9 @@ def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None
 
 @pytest.mark.parametrize("is_gone", [False, True], ids=["rotten", "gone"])
 def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: bool) -> None:
-    """Scenario 47: the catalog went on counting it, and every later pass took it for one that is reported already."""
+    """Otherwise the replica would stay listed, and later passes would treat it as already
+    reported.
+    """
 
     repairs: list[asyncio.Task[None]] = []
 
@@ -283,7 +287,7 @@ def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: b
 
 
 def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Above its pace it followed the newest blobs for ever, and never came to the records, or to old blobs again."""
+    """Otherwise it would follow new blobs forever, and never reach the records or old blobs."""
     blobs = bed.catalog.blobs
 
     def growing(after: bytes, limit: int) -> list[BlobRecord]:
@@ -306,7 +310,7 @@ def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.Mo
 def test_a_pass_ends_however_fast_clients_write_small_objects(
     bed: Bed, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their rows, too, always come behind the walk."""
+    """The rows of inline objects also keep appearing ahead of the scan."""
     for module in ("scrub_scan", "scrub_repair"):
         monkeypatch.setattr(f"sos.workers.{module}.PAGE_ROWS", 4)
     log, numbers, ends = Log(), iter(range(1, 2000)), list[Any]()
@@ -314,7 +318,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
         run(store, log, create_bucket())
 
         def peek(query: Callable[[Any], Any]) -> Any:
-            if len(ends) < 2:  # ahead of the walk, then as fast as it
+            if len(ends) < 2:  # Rows are added ahead of the scan, and then at the scan's speed.
                 run(
                     store,
                     log,
@@ -330,7 +334,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
 
 
 def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
-    """`sos scrub --now` fell back from 100 to 0 % for as long as they took."""
+    """The progress of ``sos scrub --now`` must not fall back to 0% during repairs."""
 
     async def work() -> dict[str, Any]:
         await bed.store(1, 20 * KIB)
@@ -348,12 +352,12 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
 
 
 def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None:
-    """P7: right after `sos recover` of a new member, `sos scrub --now` ended with 0 while every object was lost."""
+    """P7: after ``sos recover`` on a new member, ``sos scrub --now`` must report lost objects."""
     gone = (NodeId("n3@0000000000000003"),)
 
     async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
         if blob(2) in blobs:
-            await bed.store(2, KIB)  # it lay here, and was not reported
+            await bed.store(2, KIB)  # The file is present but was never reported.
         yield Outcomes([Pulled(name, is_here=name == blob(2)) for name in blobs])
 
     async def test() -> dict[str, Any]:
@@ -366,7 +370,7 @@ def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None
 
 
 def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
-    """P7: before the first election after `sos recover`, it read an old catalog and ended with 0."""
+    """P7: before the first election after ``sos recover``, the local catalog may be stale."""
 
     async def test() -> dict[str, Any]:
         await bed.store(1, KIB, (NodeId("n3@0000000000000003"),))
@@ -379,7 +383,7 @@ def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
 
 @pytest.mark.parametrize("is_reported", [True, False], ids=["reported", "put away"])
 def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bool) -> None:
-    """P7: it took the last copy for one that somebody else sees to, and ended without a word of it."""
+    """P7: the pass must report a lost blob even if a read quarantined its last replica first."""
 
     def on_lost(name: BlobId) -> None:
         bed.drop_holder(name)
@@ -398,7 +402,7 @@ def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bo
 
 
 def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
-    """It was read and is owed now: `sos scrub --now` came to 124 %, with no time to go long before its end."""
+    """A lost replica leaves the catalog's total, which would push the progress above 100%."""
     told: list[str] = []
 
     def lost(name: BlobId) -> None:
@@ -421,7 +425,7 @@ def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
 def test_what_cannot_be_read_as_things_stand_is_not_lost(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    """P7: files that a restore left to another owner stay and count; the pass goes on behind them."""
+    """P7: files that a restore left with another owner stay listed, and the pass continues."""
     real = os.open
 
     def refusing(path: str, flags: int, mode: int = 0o777) -> int:
@@ -444,7 +448,7 @@ def test_what_cannot_be_read_as_things_stand_is_not_lost(
 
 
 def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) -> None:
-    """Scenario 49: counted as damaged at once; off the list when nothing names it any more."""
+    """The blob counts as damaged at once, and leaves the list when it is no longer referenced."""
 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=(N1,))
@@ -458,14 +462,17 @@ def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) 
 
 
 def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(bed: Bed) -> None:
-    """P7: another member may have the room for it. `sos scrub --now` called it damaged on all members meanwhile."""
+    """P7: another member may have the space to rebuild the blob, so it is not yet called
+    damaged.
+    """
     scrub = bed.make(repair_s_max=10.0, start_s=60.0)
     watching: list[asyncio.Task[Any]] = []
 
     def lose(name: BlobId) -> None:
         loop = asyncio.get_running_loop()
         bed.drop_holder(name)
-        watching.append(loop.create_task(scrub.run_paced(bed.reports.append)))  # lists it at once
+        # The paced job lists the blob at once.
+        watching.append(loop.create_task(scrub.run_paced(bed.reports.append)))
         loop.call_later(0.2, bed.repair, name)
 
     async def work() -> dict[str, Any]:
@@ -483,14 +490,16 @@ def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(be
 def test_a_pass_waits_for_as_long_as_finds_are_made_again(
     bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With thousands it gave up after 90 s, and listed as damaged what was being mended. It ends when no more is."""
+    """Repairing thousands of blobs can outlast the timeout. The wait ends when progress stops."""
     monkeypatch.setattr("sos.workers.scrub_repair.REPAIR_POLL_S", 0.0)
     clock, rows = ManualClock(), bed.catalog.rows
     scrub = bed.make(clock=clock, repair_s_max=90.0)
     sound: list[tuple[Path, bytes, BlobRecord]] = []
 
     def look(name: BlobId) -> BlobRecord | None:
-        """Between two looks at the first, which stays bad, time passes and another one is mended."""
+        """Between two checks of the first blob, which stays bad, time passes and another is
+        repaired.
+        """
         if name == blob(1) and scrub.values()["reads"] == "nothing":
             clock.advance(40.0 if N2 in holders else 2.0)
             if len(sound) > 1:
@@ -515,7 +524,7 @@ def test_a_pass_waits_for_as_long_as_finds_are_made_again(
 def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
     bed: Bed, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """While a person deleted thousands, each node wrote all the others into its log every five seconds."""
+    """Otherwise deleting thousands of objects would log all remaining ones every five seconds."""
 
     async def work() -> None:
         damaged = Damaged(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
@@ -533,7 +542,7 @@ def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
 
 
 def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
-    """The owed list shows a damaged blob: no pass over all blobs is needed, and no memory of it."""
+    """The list of missing replicas shows a lost blob, without a full pass or saved state."""
 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=())
@@ -558,7 +567,9 @@ def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
 def test_a_look_at_the_finds_that_fails_is_not_the_last(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Status and `sos doctor` kept the count of damaged blobs from before, and no line told."""
+    """Otherwise the status and ``sos doctor`` would silently keep a stale count of damaged
+    blobs.
+    """
     monkeypatch.setattr("sos.workers.scrub.WATCH_INTERVAL_S", 0.0)
     errors = [OSError(errno.ESTALE, "Stale file handle")]
 
@@ -579,14 +590,14 @@ def test_a_look_at_the_finds_that_fails_is_not_the_last(
 
 
 def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
-    """A copy on its way, and one forgotten between page and read, are not reported."""
+    """Neither an unlisted replica nor one deleted during the scan is reported as lost."""
 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=(N2,))
         bed.path(1).unlink()
         await bed.store(2, 20 * KIB)
         bed.path(2).unlink()
-        await bed.store(3, 20 * KIB, holders=(N2,))  # where the pass ends
+        await bed.store(3, 20 * KIB, holders=(N2,))  # The pass ends at this blob.
         rows = dict(bed.catalog.rows)
         page = [rows[blob(1)], rows[blob(2)]]
         del bed.catalog.rows[blob(2)]
@@ -599,14 +610,14 @@ def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
 
 
 def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
-    """A restart reads nothing twice; after a whole pass the next one waits a day."""
+    """A restart rereads nothing, and after a complete pass the next one waits a day."""
 
     async def work() -> None:
         for number in range(1, 5):
             await bed.store(number, 20 * KIB)
         memory = ScrubMemory(bed.directory / "scrub", N1)
         memory.save(Position(after=blob(2), blobs_done=2, bytes_done=40 * KIB), None)
-        _flip(bed.path(1), 5)  # behind it: for the next pass
+        _flip(bed.path(1), 5)  # This blob is behind the position, so the next pass finds it.
         _flip(bed.path(3), 5)
         task = asyncio.create_task(bed.make().run_paced(bed.reports.append))
         while memory.load()[1] is None:  # noqa: ASYNC110 - the file is what is waited for
@@ -623,7 +634,7 @@ def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
 def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenarios 38, 47: each pass ended there without a word, and nothing behind it was read again."""
+    """Otherwise every pass would end silently at that replica and never read the rest."""
     for number in (1, 2):
         bed.run(bed.store(number, 20 * KIB))
     _flip(bed.path(1), 5)
@@ -635,7 +646,7 @@ def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
 
 
 def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -> None:
-    """The next pass is a day away, and the restart would seem to have mended it."""
+    """The next pass is a day away, and the restart must not seem to have fixed the problem."""
     bed.run(bed.store(1, 20 * KIB))
     bed.path(1).unlink()
     bed.path(1).symlink_to(bed.path(1))
@@ -645,7 +656,7 @@ def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -
 
 
 def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
-    """A small body that nobody reads rots in the catalog; the pass meets it, and does not call itself done."""
+    """The pass detects a corrupt inline body that no client reads, and does not report success."""
     bed.run(bed.scrub.run_now(bed.reports.append))
     assert bed.catalog.checked == [b"", b"\x01", b"\x02"]
     bed.catalog.is_rotten = True
@@ -656,14 +667,14 @@ def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"after": "zz"}', '{"after": ""}'])
 def test_a_torn_memory_is_a_fresh_start(tmp_path: Path, text: str) -> None:
-    """The file is never synced: whatever a crash leaves of it costs a pass, no more."""
+    """The file is never synced. Whatever a crash leaves in it costs at most one pass."""
     path = tmp_path / "scrub"
     path.write_text(text)
     assert ScrubMemory(path, N1).load() == Remembered(Position(), None)
 
 
 def test_another_incarnation_begins_anew(tmp_path: Path) -> None:
-    """It came back because something here was damaged: nothing that was read before counts."""
+    """A new incarnation follows damage on this node, so earlier results do not count."""
     path = tmp_path / "scrub"
     ScrubMemory(path, N1).save(Position(after=blob(1)), 5)
     assert ScrubMemory(path, N1).load() == Remembered(Position(after=blob(1)), 5)
@@ -671,7 +682,7 @@ def test_another_incarnation_begins_anew(tmp_path: Path) -> None:
 
 
 def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:
-    """Nothing is left out, nothing doubled, and no group is much larger than a slice."""
+    """Every replica is in exactly one group, and no group is much larger than a slice."""
     sizes = [20 * KIB] * 100 + [9 * MIB, 1, 9 * MIB] + [MIB] * 5
     expected = [
         Expected(blob_id=blob(n), size_bytes=size, crc64=b"") for n, size in enumerate(sizes)
@@ -683,7 +694,7 @@ def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:
 
 
 class FailingDisk(SystemDisk):
-    """Its files cannot be opened, or not be read."""
+    """A disk whose files fail to open or to read."""
 
     def __init__(self, *, on_open: int = 0, on_read: int = 0) -> None:
         self._on_open, self._on_read = on_open, on_read
@@ -709,7 +720,7 @@ class FailingFile(SystemFile):
 
 
 def test_a_sector_that_cannot_be_read_is_damage(bed: Bed) -> None:
-    """Scenario 41: EIO while reading a blob."""
+    """EIO while reading a blob counts as corruption."""
     bed.run(bed.store(1, 20 * KIB))
     expected = Expected(blob_id=blob(1), size_bytes=20 * KIB, crc64=bytes(8))
 
@@ -720,7 +731,7 @@ def test_a_sector_that_cannot_be_read_is_damage(bed: Bed) -> None:
 
 
 def test_no_descriptors_are_no_damage(bed: Bed) -> None:
-    """Scenario 44: a good copy is not put away because this process has too many files open."""
+    """A valid replica is not quarantined because the process has too many open files."""
     bed.run(bed.store(1, 20 * KIB))
     expected = Expected(blob_id=blob(1), size_bytes=20 * KIB, crc64=bytes(8))
 
@@ -729,7 +740,7 @@ def test_no_descriptors_are_no_damage(bed: Bed) -> None:
 
 
 def test_a_pass_on_request_says_what_ended_it(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With Debian 12's Python `sos scrub --now` said "ExceptionGroup: (1 sub-exception)"."""
+    """On Python 3.11.2 (Debian 12), the error must not be wrapped in an ExceptionGroup."""
     bed.run(bed.store(1, 20 * KIB))
 
     monkeypatch.setattr(os, "pread", failing(errno.ENOMEM))

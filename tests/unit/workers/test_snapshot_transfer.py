@@ -1,4 +1,4 @@
-"""Copies of the catalog between members: one per member, resumed where they broke off, nothing left behind."""
+"""Catalog snapshot transfer: one snapshot per member, resumable, and cleaned up afterwards."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ FLOOR = 1_000_000
 
 
 class FakeReader:
-    """Makes "copies" of one constant."""
+    """Writes constant bytes as its snapshot."""
 
     def __init__(self) -> None:
         self.copies = 0
@@ -59,7 +59,7 @@ class FakeReader:
 
 
 class FakeExchange:
-    """One request of a member, and what it was answered."""
+    """One request from a member, with the response that it received."""
 
     def __init__(
         self, sender: NodeId, token: str, offset: int = 0, cut_after: int = 1 << 40
@@ -90,7 +90,7 @@ def _die(error: FatalStop) -> None:
 
 
 class Served:
-    """A serving gateway; ``ask`` is what its route does."""
+    """A gateway that serves snapshots. ``ask`` calls its route."""
 
     def __init__(self, directory: Path, siblings: Siblings | None = None) -> None:
         self.clock, self.reader = ManualClock(wall_ms=10_000_000_000_000), FakeReader()
@@ -125,7 +125,7 @@ def _token(number: int) -> str:
 
 
 def test_a_copy_is_served_and_then_its_room_is_free(tmp_path: Path) -> None:
-    """Scenario 97: the generation of now is copied, and nothing stays once it was read."""
+    """The current catalog generation is served, and the file is deleted once it has been read."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -139,7 +139,7 @@ def test_a_copy_is_served_and_then_its_room_is_free(tmp_path: Path) -> None:
 
 
 def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
-    """Design 7: resumable: one copy is made, and its rest is read by offset."""
+    """Only one snapshot is written, and its remainder is read by offset."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -154,7 +154,7 @@ def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
 
 
 def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> None:
-    """Scenario 57: a target that dies or is wiped in each fetch does not fill the disk, nor lock itself out."""
+    """A member that dies or is wiped in every fetch neither fills the disk nor locks itself out."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -164,7 +164,7 @@ def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> Non
                     FakeExchange(NodeId(f"n2@{number // 2:016x}"), _token(number), cut_after=0)
                 )
             assert len(list(served.directory.iterdir())) == 1
-        # Another member's is not touched.
+        # Another member's snapshot is left alone.
         with pytest.raises(PeerUnreachable):
             await served.ask(FakeExchange(N3, _token(9), cut_after=0))
         assert len(list(served.directory.iterdir())) == 2
@@ -173,7 +173,7 @@ def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> Non
 
 
 def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Path) -> None:
-    """Scenario 57: two of them kept every other member waiting for ten minutes."""
+    """Two abandoned snapshots must not block all other members for ten minutes."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -190,7 +190,7 @@ def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Pat
 
 
 def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
-    """P18: a member that never comes back holds no room."""
+    """P18: a member that never returns uses no disk space."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -222,7 +222,7 @@ def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("token", ["", "x" * 32, "../" + "0" * 29, "0" * 31, "0" * 33])
 def test_a_token_is_a_token(tmp_path: Path, token: str) -> None:
-    """P20: no file is reached by its name."""
+    """P20: a token cannot be used as a path to another file."""
 
     async def run() -> None:
         exchange = await Served(tmp_path).ask(FakeExchange(N2, token))
@@ -234,7 +234,9 @@ def test_a_token_is_a_token(tmp_path: Path, token: str) -> None:
 def test_a_copy_leaves_the_floor_of_the_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Design 11: journal and catalog share the disk. Below the reserve, where writes are refused, members still heal."""
+    """A snapshot leaves space for journal and catalog, but may use the reserve that blocks
+    writes.
+    """
     free = FLOOR + len(COPY) - 1
 
     async def run() -> None:
@@ -255,7 +257,7 @@ def test_a_copy_leaves_the_floor_of_the_disk(
 
 # --- the fetching side ----------------------------------------------------------------------------
 class FakePeers:
-    """A peer that serves ``COPY``; each entry of ``cuts`` breaks one answer off after so many bytes."""
+    """A peer that serves ``COPY``. Each entry of ``cuts`` aborts one response at that offset."""
 
     def __init__(self, *cuts: int) -> None:
         self.cuts = list(cuts)
@@ -283,7 +285,7 @@ class FakePeers:
                     if at >= cut:
                         raise PeerUnreachable("cut")
                     yield memoryview(COPY)[at : at + 500_000], 0
-                if cut == len(COPY):  # all arrived but the end
+                if cut == len(COPY):  # Everything arrived except the END frame.
                     raise PeerUnreachable("cut")
 
         yield Answer()
@@ -329,7 +331,7 @@ def _fetcher(
 def test_a_fetch_resumes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cuts: tuple[int, ...], offsets: list[int]
 ) -> None:
-    """Design 7: what arrived is not asked for again."""
+    """Bytes that have arrived are not requested again."""
     monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
     peers = FakePeers(*cuts)
     values = asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
@@ -339,7 +341,7 @@ def test_a_fetch_resumes(
 
 
 def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P14: no half copy stays; a leftover of a dead process goes with the next fetch."""
+    """P14: no partial snapshot remains, and the next fetch removes a dead process's file."""
     monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
     directory = tmp_path / "incoming"
     directory.mkdir()
@@ -358,7 +360,7 @@ def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
 
 
 def test_a_catalog_that_was_wiped_is_not_made_again(tmp_path: Path) -> None:
-    """P13: with something in it and no identity, the next start would take the directory for a stranger's."""
+    """P13: the next start would reject a non-empty data directory that has no identity."""
     wiped = tmp_path / "catalog"
     with pytest.raises(FileNotFoundError):
         asyncio.run(_fetcher(wiped, FakePeers()).fetch(N2))
@@ -370,7 +372,9 @@ def test_a_catalog_that_was_wiped_is_not_made_again(tmp_path: Path) -> None:
 def test_a_cancelled_fetch_writes_into_no_other_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: the thread goes on, and the number of a closed descriptor is given to the next file."""
+    """P1: the thread keeps running, and a closed descriptor's number is reused for the next
+    file.
+    """
     entered, released, plain = threading.Event(), threading.Event(), os.pwrite
 
     def late_write(descriptor: int, data: bytes, offset: int) -> int:
@@ -381,7 +385,7 @@ def test_a_cancelled_fetch_writes_into_no_other_file(
     async def run() -> list[int]:
         task = asyncio.ensure_future(_fetcher(tmp_path, FakePeers()).fetch(N2))
         await asyncio.to_thread(entered.wait, 20)
-        for _ in range(3):  # the core says so with every heartbeat
+        for _ in range(3):  # The core repeats the cancellation with every heartbeat.
             task.cancel()
             await asyncio.wait((task,), timeout=0.03)
         others = [os.open(tmp_path / "other", os.O_WRONLY | os.O_CREAT) for _ in range(8)]
@@ -399,7 +403,7 @@ def test_a_cancelled_fetch_writes_into_no_other_file(
 def test_who_has_no_room_does_not_have_copy_after_copy_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 37: the leader wrote its whole catalog every few seconds, for as long as a follower's disk was full."""
+    """Otherwise the leader would write its whole catalog every few seconds for a full follower."""
     monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
     free, peers = FLOOR + len(COPY) - 1, FakePeers()
     monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
@@ -421,7 +425,7 @@ def test_who_has_no_room_does_not_have_copy_after_copy_made(
 def test_an_io_error_in_a_copy_ends_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, side: str
 ) -> None:
-    """Scenario 40; P19: it was tried again for ever, and nobody scrubbed that disk."""
+    """P19: otherwise the transfer would be retried forever, and the disk never scrubbed."""
 
     def fail(*_: object) -> None:
         raise OSError(errno.EIO, "Input/output error")
@@ -441,7 +445,7 @@ def test_an_io_error_in_a_copy_ends_the_process(
 
 
 def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
-    """Scenario 40: its errors have no number."""
+    """LMDB's errors have no errno."""
 
     def copyfd(*_: object, **__: object) -> None:
         raise LmdbError(f"mdb_env_copyfd2: {os.strerror(errno.EIO)}")
@@ -452,7 +456,9 @@ def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
 
 
 def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
-    """One rotten record of the peer does not spread by copy; a truncated file kills only a child."""
+    """A peer's corrupt record must not spread, and a truncated file may crash only a child
+    process.
+    """
     store = CatalogStore.create(tmp_path / "catalog", formation())
     run(store, Log(), CreateBucket(access_key=ROOT, bucket="precious", created_ms=1))
     store.copy_snapshot(tmp_path / "copy")
@@ -472,7 +478,7 @@ def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
 
 
 def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
-    """To make room: no member could be healed from here any more, and the quarantine was never tidied."""
+    """An operator may remove it to free space. Serving snapshots and cleanup must keep working."""
 
     async def run() -> None:
         served = Served(tmp_path)
@@ -485,7 +491,7 @@ def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
 
 
 def test_a_copy_is_synced_while_it_is_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader's journal waited for a second behind one sync of 430 MiB, which cost an election."""
+    """One fsync of a whole snapshot can delay the leader's journal enough to cause an election."""
     synced = threading.Event()
     monkeypatch.setattr(os, "fdatasync", lambda _: synced.set())
 
