@@ -242,7 +242,7 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
     )
     for is_separate in (False, True) if _MEMORY.is_dir() else (False,):
         for (size, size_bytes, total), number in product(sizes, range(1 + _ROUNDS)):
-            name = f"resync of {size} blobs{' to another machine' if is_apart else ''}"
+            name = f"resync of {size} blobs{' to another machine' if is_separate else ''}"
             async with _cluster_with_node_down(directory, is_separate=is_separate) as cluster:
                 *others, victim = cluster.nodes
                 await _make_bucket(others[0], "/benchresync")
@@ -336,12 +336,12 @@ async def _add_and_remove(
             return row is not None and bool(row["voter"]) and bool(row["in_sync"])
 
         await asyncio.to_thread(cluster.wait, is_in_sync, f"{new.name} is in sync", deadline_s=300)
-        figures.add(f"{who} added: a voter and in sync after", time.perf_counter() - start, "s")
-        _compare(figures, f"{who} added", before, load.begin_phase())
+        figures.add(f"{label} added: a voter and in sync after", time.perf_counter() - start, "s")
+        _compare(figures, f"{label} added", before, load.begin_phase())
         start = time.perf_counter()
         await _member(others[0], "remove", new.name)
-        figures.add(f"{who} removed after", time.perf_counter() - start, "s")
-        _compare(figures, f"{who} removed", before, load.begin_phase())
+        figures.add(f"{label} removed after", time.perf_counter() - start, "s")
+        _compare(figures, f"{label} removed", before, load.begin_phase())
     assert new.process is not None
     await asyncio.to_thread(new.process.wait, 30)
     new.process = None

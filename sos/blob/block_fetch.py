@@ -18,7 +18,7 @@ from sos.blob.rate_limit import Throttle
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.store.corrupt_replicas import BadCopies
+from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import block_count, block_size
 from sos.catalog.schema.model import BlobId, NodeId
@@ -28,24 +28,32 @@ Blocks = AsyncGenerator[memoryview, None]
 # disk threads. Further streams would only hold a block in memory while they wait for the event
 # loop.
 _OPENING_MAX: Final = 8
-_TURN_S_MAX: Final = 0.25  # How long one request may occupy a slot at a peer.
+PEER_SLOT_S_MAX: Final = 0.25  # How long one request may occupy a slot at a peer.
 # Blobs up to this size skip the per-peer slots. They cost the peer little memory, and waiting for a
 # slot would cost a round trip.
 _SMALL_BYTES: Final = 128 * KIB
 # Reads prefer peers once the local disk has stalled for this long. The value is well above a peer's
 # response deadline: if all disks are merely busy, asking peers would only get them marked as down.
-_STALLED_S: Final = 2.5 * PEER_DEAD_S
+DISK_STALLED_S: Final = 2.5 * PEER_DEAD_S
 _READ_AHEAD_BLOCKS_MAX: Final = 32
 
 
 class BlobRead:
     """A read of one blob, with the size, checksum and holders that the catalog records.
 
-    ``is_copy`` marks a resync read, for which no client waits. ``also_bad`` allows intact blocks to
+    ``is_copy`` marks a resync read, for which no client waits. ``allow_quarantined`` allows intact blocks to
     come from quarantined replicas.
     """
 
-    __slots__ = ("also_bad", "blob_id", "block_count", "crc64", "holders", "is_copy", "size_bytes")
+    __slots__ = (
+        "allow_quarantined",
+        "blob_id",
+        "block_count",
+        "crc64",
+        "holders",
+        "is_copy",
+        "size_bytes",
+    )
 
     def __init__(
         self,
@@ -57,7 +65,7 @@ class BlobRead:
         is_copy: bool = False,
     ) -> None:
         self.is_copy = is_copy
-        self.also_bad = is_copy
+        self.allow_quarantined = is_copy
         self.blob_id = blob_id
         self.size_bytes = size_bytes
         self.crc64 = crc64
@@ -87,10 +95,10 @@ class BlockFetcher:
         self._self_id = self_id
         self._members = members
         self._on_lost = on_lost
-        self._bad_copies = BadCopies(files, on_lost)
+        self._corrupt_replicas = CorruptReplicaHandler(files, on_lost)
         self._opening = asyncio.Semaphore(_OPENING_MAX)
         # Each peer gets the same limit, because it buffers several MiB per response in flight.
-        self._asking: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
+        self._peer_slots: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(_OPENING_MAX)
         )
 
@@ -107,10 +115,10 @@ class BlockFetcher:
                 wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64, from_disk=True
             )
             async with file, aclosing(file.read_blocks(0, file.block_count)) as blocks:
-                sound_bytes = 0
+                valid_bytes = 0
                 async for block in blocks:
-                    sound_bytes += len(block)
-                    progress(sound_bytes)
+                    valid_bytes += len(block)
+                    progress(valid_bytes)
                     await throttle(len(block))
         except (FileNotFoundError, Corruption):
             return False
@@ -119,7 +127,7 @@ class BlockFetcher:
 
     async def close(self) -> None:
         """Wait until the corrupt replicas found so far are quarantined."""
-        await self._bad_copies.close()
+        await self._corrupt_replicas.close()
 
     async def fetch(self, wanted: BlobRead, index: int, stop: int, *, local: bool) -> Blocks:
         """Yield blocks ``[index, stop)``, cycling through the sources while any makes progress.
@@ -145,14 +153,16 @@ class BlockFetcher:
                     last_error = last_error or error
                 if index == stop:
                     return
-            if index == before and wanted.also_bad:
-                async with aclosing(self._from_bad_copies(wanted, index, stop)) as blocks:
+            if index == before and wanted.allow_quarantined:
+                async with aclosing(self._from_quarantine(wanted, index, stop)) as blocks:
                     async for block in blocks:
                         index += 1
                         yield block
             if index == before:
-                told = f"blob {wanted.blob_id.hex()}: no good copy of block {index} found: {last_error}"
-                raise ReplicasUnreachable(told) if unreachable else Corruption(told)
+                message = (
+                    f"blob {wanted.blob_id.hex()}: no valid replica of block {index}: {last_error}"
+                )
+                raise ReplicasUnreachable(message) if unreachable else Corruption(message)
 
     def _sources(self, wanted: BlobRead, *, local: bool) -> list[PeerAddress | None]:
         """Return the sources in order of preference; ``None`` is the local disk.
@@ -163,12 +173,12 @@ class BlockFetcher:
         others.sort(key=lambda holder: self._peers.is_suspect(holder.node))
         if not local:
             return [*others]
-        if not self._files.is_behind(_STALLED_S):
+        if not self._files.is_behind(DISK_STALLED_S):
             return [None, *others]
-        awake = sum(not self._peers.is_suspect(holder.node) for holder in others)
-        return [*others[:awake], None, *others[awake:]]
+        responsive = sum(not self._peers.is_suspect(holder.node) for holder in others)
+        return [*others[:responsive], None, *others[responsive:]]
 
-    async def _from_bad_copies(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
+    async def _from_quarantine(self, wanted: BlobRead, index: int, stop: int) -> Blocks:
         """Yield blocks from the first replica, quarantined or not, whose block ``index`` is intact.
 
         The blocks end at that replica's next corrupt block.
@@ -178,7 +188,7 @@ class BlockFetcher:
         for source in (None, *(one for one in others if not self._peers.is_down(one))):
             with suppress(Unavailable, FileNotFoundError, Corruption):
                 async with aclosing(
-                    self._from(source, wanted, index, stop, also_bad=True)
+                    self._from(source, wanted, index, stop, allow_quarantined=True)
                 ) as blocks:
                     async for block in blocks:
                         index += 1
@@ -193,17 +203,17 @@ class BlockFetcher:
         index: int,
         stop: int,
         *,
-        also_bad: bool = False,
+        allow_quarantined: bool = False,
     ) -> Blocks:
         if source is not None:
             if wanted.is_copy:
-                ask = self._in_strides
+                read_peer = self._from_peer_with_read_ahead
             elif wanted.size_bytes > _SMALL_BYTES:
-                ask = self._in_turn
+                read_peer = self._from_peer_with_slot
             else:
-                ask = self._from_peer
-            blocks = ask(source, wanted, index, stop, also_bad=also_bad)
-        elif also_bad:
+                read_peer = self._from_peer
+            blocks = read_peer(source, wanted, index, stop, allow_quarantined=allow_quarantined)
+        elif allow_quarantined:
             blocks = self._from_any_file(wanted, index, stop)
         else:
             blocks = self._from_disk(wanted, index, stop)
@@ -236,7 +246,7 @@ class BlockFetcher:
                 self._on_lost(wanted.blob_id)
             raise
         except Corruption:
-            self._bad_copies.report(
+            self._corrupt_replicas.report(
                 wanted.blob_id, size_bytes=wanted.size_bytes, crc64=wanted.crc64
             )
             raise
@@ -247,26 +257,26 @@ class BlockFetcher:
             async for block in blocks:
                 yield block
 
-    async def _in_turn(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+    async def _from_peer_with_slot(
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         """Like ``_from_peer``, but limit how many requests wait for their first block at once."""
-        blocks = self._from_peer(peer, wanted, index, stop, also_bad=also_bad)
+        blocks = self._from_peer(peer, wanted, index, stop, allow_quarantined=allow_quarantined)
         async with aclosing(blocks):
-            async with _short_turn(self._asking[peer.node]):
+            async with _expiring_slot(self._peer_slots[peer.node]):
                 block = await anext(blocks, None)
             while block is not None:
                 yield block
                 block = await anext(blocks, None)
 
-    async def _in_strides(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+    async def _from_peer_with_read_ahead(
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         """Like ``_from_peer``, but request no more than the current read-ahead window at once."""
         now, window = asyncio.get_running_loop().time, 1
         while index < stop:
             end, began, own_s = min(index + window, stop), now(), 0.0
-            blocks = self._from_peer(peer, wanted, index, end, also_bad=also_bad)
+            blocks = self._from_peer(peer, wanted, index, end, allow_quarantined=allow_quarantined)
             async with aclosing(blocks):
                 async for block in blocks:
                     given = now()
@@ -275,7 +285,7 @@ class BlockFetcher:
             index, window = end, _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
 
     async def _from_peer(
-        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, also_bad: bool
+        self, peer: PeerAddress, wanted: BlobRead, index: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         start = index * BLOCK_BYTES
         end = min(stop * BLOCK_BYTES, wanted.size_bytes)
@@ -285,29 +295,29 @@ class BlockFetcher:
             start,
             end,
             is_copy=wanted.is_copy,
-            any_of=wanted.crc64 if also_bad else None,
+            any_of=wanted.crc64 if allow_quarantined else None,
         ) as answer:
             head = answer.head
             if (head.size_bytes, head.crc64.to_bytes(8, "big")) != (
                 wanted.size_bytes,
                 wanted.crc64,
             ):
-                raise NotHere(f"{peer.node} holds other bytes under this id")
+                raise NotHere(f"{peer.node} has a replica with another size or checksum")
             async with aclosing(answer.body()) as body:
                 async for block, _ in body:
                     yield block
 
 
 @asynccontextmanager
-async def _short_turn(turns: asyncio.Semaphore) -> AsyncIterator[None]:
-    """Hold a slot for at most ``_TURN_S_MAX``.
+async def _expiring_slot(slots: asyncio.Semaphore) -> AsyncIterator[None]:
+    """Hold a slot for at most ``PEER_SLOT_S_MAX``.
 
     Without the limit, requests to a stalled peer would time out one after another.
     """
-    await turns.acquire()
+    await slots.acquire()
     with ExitStack() as held:
-        held.callback(turns.release)
-        held.callback(asyncio.get_running_loop().call_later(_TURN_S_MAX, held.close).cancel)
+        held.callback(slots.release)
+        held.callback(asyncio.get_running_loop().call_later(PEER_SLOT_S_MAX, held.close).cancel)
         yield
 
 

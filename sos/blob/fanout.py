@@ -17,7 +17,7 @@ from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.blob.replica_stream import Lane, Piece
+from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.schema.model import BlobId, NodeId
 
@@ -44,7 +44,7 @@ class Upload:
 
     def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock) -> None:
         self.blob_id = blob_id
-        self.lanes: list[Lane] = []
+        self.streams: list[ReplicaStream] = []
         self._has_moved = False
         self._waiter: asyncio.Future[None] | None = None
         self._quorum = quorum
@@ -71,14 +71,14 @@ class Upload:
         else:
             self._crc64 = piece.crc
         self._size_bytes += count
-        for lane in self.lanes:
-            if lane.is_alive:
-                lane.push(piece)
+        for stream in self.streams:
+            if stream.is_alive:
+                stream.push(piece)
         while True:
             self._has_moved = False
             self._check_quorum_possible()
-            alive = [lane for lane in self.lanes if lane.is_alive]
-            behind = [lane for lane in alive if lane.queued_bytes > window_bytes]
+            alive = [stream for stream in self.streams if stream.is_alive]
+            behind = [stream for stream in alive if stream.queued_bytes > window_bytes]
             if not behind:
                 return
             if len(alive) - len(behind) >= self._quorum:
@@ -86,7 +86,7 @@ class Upload:
             elif not await self._wait(_STALL_S):
                 raise self._unavailable()
 
-    async def _hold_for(self, behind: list[Lane]) -> None:
+    async def _hold_for(self, behind: list[ReplicaStream]) -> None:
         """Wait for lagging members beyond the quorum while the grace time lasts, then drop them."""
         before = self._clock.monotonic()
         budget_s = _LAG_GRACE_S + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
@@ -94,32 +94,32 @@ class Upload:
             await self._wait(budget_s)
             self._held_s += self._clock.monotonic() - before
             return
-        for lane in behind:
-            lane.give_up("fell behind")
+        for stream in behind:
+            stream.abort_stream("fell behind")
 
-    def go_without(self, nodes: Collection[NodeId]) -> None:
+    def drop_members(self, nodes: Collection[NodeId]) -> None:
         """Drop each of ``nodes`` that has data buffered, provided that a quorum remains."""
-        alive = [lane for lane in self.lanes if lane.is_alive]
-        if sum(lane.node not in nodes for lane in alive) >= self._quorum:
-            for lane in alive:
-                if lane.node in nodes and lane.unsent_bytes:
-                    lane.give_up("fell behind")
+        alive = [stream for stream in self.streams if stream.is_alive]
+        if sum(stream.node not in nodes for stream in alive) >= self._quorum:
+            for stream in alive:
+                if stream.node in nodes and stream.unsent_bytes:
+                    stream.abort_stream("fell behind")
 
     def finish(self) -> None:
         """Signal the end of the body, so that each stream commits."""
-        for lane in self.lanes:
-            if lane.is_alive:
-                lane.push(None)
+        for stream in self.streams:
+            if stream.is_alive:
+                stream.push(None)
 
     async def wait_for_quorum(self) -> None:
         """Wait until the blob is durable on a write quorum. Raises: Unavailable, FatalStop."""
-        told_first = False
+        has_first_ack = False
         while True:
             self._has_moved = False
             self._check_quorum_possible()
-            stored = sum(self.holds(lane) for lane in self.lanes)
-            if stored and not told_first:
-                told_first = True
+            stored = sum(self.holds(stream) for stream in self.streams)
+            if stored and not has_first_ack:
+                has_first_ack = True
                 hit("put.replicate.one_ack")
             if stored >= self._quorum:
                 return
@@ -136,14 +136,16 @@ class Upload:
             self._has_moved = False
             self._check_quorum_possible()
             left_s = deadline - self._clock.monotonic()
-            awaited = (lane for lane in self.lanes if lane.is_alive and not is_suspect(lane.node))
+            awaited = (
+                stream for stream in self.streams if stream.is_alive and not is_suspect(stream.node)
+            )
             if left_s <= 0 or not any(awaited):
                 return
             await self._wait(left_s)
 
-    def holds(self, lane: Lane) -> bool:
-        """Return whether ``lane`` has durably stored exactly the bytes that were sent."""
-        stored = lane.stored
+    def holds(self, stream: ReplicaStream) -> bool:
+        """Return whether ``stream`` has durably stored exactly the bytes that were sent."""
+        stored = stream.stored
         return (
             stored is not None
             and stored.size_bytes == self._size_bytes
@@ -156,7 +158,7 @@ class Upload:
             blob_id=self.blob_id,
             size_bytes=self._size_bytes,
             crc64=self._crc64.to_bytes(8, "big"),
-            holders=tuple(lane.node for lane in self.lanes if self.holds(lane)),
+            holders=tuple(stream.node for stream in self.streams if self.holds(stream)),
         )
 
     async def _wait(self, seconds: float) -> bool:
@@ -168,17 +170,19 @@ class Upload:
 
     def _check_quorum_possible(self) -> None:
         possible = 0
-        for lane in self.lanes:
-            if isinstance(lane.error, FatalStop):
-                raise lane.error  # After a disk error, this process must not acknowledge any write.
-            possible += lane.is_alive or self.holds(lane)
+        for stream in self.streams:
+            if isinstance(stream.error, FatalStop):
+                raise stream.error  # After a disk error, this process must not acknowledge any write.
+            possible += stream.is_alive or self.holds(stream)
         if possible < self._quorum:
             raise self._unavailable()
 
     def _unavailable(self) -> Unavailable:
-        errors = [lane.error for lane in self.lanes if lane.error is not None]
-        told = "; ".join(f"{lane.node}: {lane.error}" for lane in self.lanes if lane.error)
-        message = f"no write quorum of {self._quorum}: {told or 'too few members answer'}"
+        errors = [stream.error for stream in self.streams if stream.error is not None]
+        reasons = "; ".join(
+            f"{stream.node}: {stream.error}" for stream in self.streams if stream.error
+        )
+        message = f"no write quorum of {self._quorum}: {reasons or 'too few members answer'}"
         if any(isinstance(error, DiskFull | PeerFull) for error in errors):
             return StorageFull(message)
         return NoMajority(message)

@@ -21,7 +21,7 @@ from sos.host.memory_sizes import MemoryBudget
 # plus a leftover.
 _WAITING_BYTES: Final = 384 * KIB
 _HELD_BYTES_MAX: Final = 48 * MIB  # Buffering more than this does not make a disk faster.
-_LOOK_S: Final = 0.01
+_POLL_S: Final = 0.01
 
 
 class UploadRoom:
@@ -37,10 +37,10 @@ class UploadRoom:
         """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""
         return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=self._held())
 
-    async def wait(self, make_room: Callable[[], None]) -> None:
+    async def wait(self, shed_load: Callable[[], None]) -> None:
         """Wait until disks and members have drained enough for the next piece.
 
-        ``make_room`` is called repeatedly while waiting. Raises: QueueFull on timeout.
+        ``shed_load`` is called repeatedly while waiting. Raises: QueueFull on timeout.
         """
         if self._held() <= self.held_bytes_max:
             return
@@ -48,7 +48,7 @@ class UploadRoom:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
                 # Threads release buffers too, so polling is cheaper than notification.
                 while self._held() > self.held_bytes_max:
-                    make_room()
-                    await asyncio.sleep(_LOOK_S)
+                    shed_load()
+                    await asyncio.sleep(_POLL_S)
         except TimeoutError as error:
-            raise QueueFull("the disks took nothing for too long") from error
+            raise QueueFull("timed out waiting for disks to accept data") from error

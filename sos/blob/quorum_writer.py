@@ -25,7 +25,7 @@ from sos.base.limits import (
 from sos.base.telemetry import log
 from sos.blob.fanout import Upload, WrittenBlob
 from sos.blob.memory_budget import UploadRoom
-from sos.blob.replica_stream import Lane, Piece
+from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.slow_peers import SlowPeers
@@ -42,8 +42,8 @@ _WINDOW_BYTES_MAX: Final = 8 * MIB  # The most that one write queues for one mem
 _WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES
 _WINDOWS_BYTES: Final = 64 * MIB  # The total that all writes of this process share.
 # Bounds on how long a write waits for the members beyond its quorum.
-_REST_S_MIN: Final = 0.02
-_REST_S_MAX: Final = 1.0
+STRAGGLER_WAIT_S_MIN: Final = 0.02
+STRAGGLER_WAIT_S_MAX: Final = 1.0
 
 assert BLOCK_BYTES % PIECE_BYTES == 0
 assert _PIECE_S_MAX + BODY_IDLE_S_MAX < PEER_BODY_IDLE_S_MAX
@@ -75,7 +75,7 @@ class BlobWriter:
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
         self._room = room or UploadRoom()
-        self._slow_peers = SlowPeers(self._clock, room_bytes=self._room.held_bytes_max)
+        self._slow_peers = SlowPeers(self._clock, buffer_bytes_max=self._room.held_bytes_max)
         self._background: set[asyncio.Task[None]] = set()
 
     async def write(
@@ -108,27 +108,27 @@ class BlobWriter:
     ) -> WrittenBlob:
         started = self._clock.monotonic()
         try:
-            for member in self._chosen(members, quorum):
-                upload.lanes.append(self._lane(member, upload.blob_id, upload.moved))
-            async with aclosing(_pieces(chunks, self._clock)) as pieces:
+            for member in self._choose_members(members, quorum):
+                upload.streams.append(self._open_stream(member, upload.blob_id, upload.moved))
+            async with aclosing(to_pieces(chunks, self._clock)) as pieces:
                 async for piece in pieces:
                     await upload.push(piece, self._window_bytes())
                     # Otherwise all uploads could wait for memory that they hold themselves.
                     del piece
-                    await self._room.wait(self._slow_peers.make_room)
+                    await self._room.wait(self._slow_peers.shed_load)
             hit("put.replicate.sent")
             upload.finish()
             await upload.wait_for_quorum()
             hit("put.replicate.quorum")
             took = self._clock.monotonic() - started
-            rest_s = min(_REST_S_MAX, max(_REST_S_MIN, took / 2))
+            straggler_wait_s = min(STRAGGLER_WAIT_S_MAX, max(STRAGGLER_WAIT_S_MIN, took / 2))
             quorum_at = self._clock.monotonic()
-            await upload.wait_for_rest(rest_s, self.is_slow)
+            await upload.wait_for_rest(straggler_wait_s, self.is_slow)
         except BaseException:
             self._undo(upload, members)
             raise
         written = upload.result()
-        self._leave_late(upload, members, quorum_at, took)
+        self._track_stragglers(upload, members, quorum_at, took)
         return written
 
     async def drop(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
@@ -144,7 +144,7 @@ class BlobWriter:
             await asyncio.wait(tuple(self._background))
 
     # --- members ----------------------------------------------------------------------------------
-    def _chosen(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
+    def _choose_members(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
         """Choose the members to write to.
 
         Members that are down or backlogged are left out as long as a quorum remains. As a last
@@ -154,10 +154,16 @@ class BlobWriter:
         free = [member for member in up if not self._slow_peers.has_backlog(member.node)]
         return next((some for some in (free, up) if len(some) >= quorum), list(members))
 
-    def _lane(self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]) -> Lane:
+    def _open_stream(
+        self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]
+    ) -> ReplicaStream:
         if member.node == self._self_id:
-            return Lane(member.node, lambda: self._files.create(blob_id), changed, self._clock)
-        return Lane(member.node, lambda: self._peers.put(member, blob_id), changed, self._clock)
+            return ReplicaStream(
+                member.node, lambda: self._files.create(blob_id), changed, self._clock
+            )
+        return ReplicaStream(
+            member.node, lambda: self._peers.put(member, blob_id), changed, self._clock
+        )
 
     def _window_bytes(self) -> int:
         share_bytes = _WINDOWS_BYTES // self._slow_peers.uploads
@@ -168,7 +174,7 @@ class BlobWriter:
         """Return whether writes skip waiting for ``node`` once they have their quorum."""
         return self._peers.is_suspect(node) or self._slow_peers.is_late(node)
 
-    def _leave_late(
+    def _track_stragglers(
         self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float, took_s: float
     ) -> None:
         """Record each member's lag, and keep following the streams that have not finished.
@@ -177,35 +183,37 @@ class BlobWriter:
         it completes.
         """
         addresses = {member.node: member for member in members}
-        for lane in upload.lanes:
-            if upload.holds(lane):
-                behind_s = lane.stored_at - quorum_at
-                self._slow_peers.finished(lane.node, behind_s=behind_s, write_s=took_s)
-            if lane.node != self._self_id and (lane.is_alive or lane.was_dropped):
-                self._peers.suspect(addresses[lane.node])
-            if lane.is_alive and self._slow_peers.linger(lane):
-                self._spawn(self._await_late(lane, upload, quorum_at))
+        for stream in upload.streams:
+            if upload.holds(stream):
+                behind_s = stream.stored_at - quorum_at
+                self._slow_peers.finished(stream.node, behind_s=behind_s, write_s=took_s)
+            if stream.node != self._self_id and (stream.is_alive or stream.was_dropped):
+                self._peers.suspect(addresses[stream.node])
+            if stream.is_alive and self._slow_peers.linger(stream):
+                self._spawn(self._await_late(stream, upload, quorum_at))
 
-    async def _await_late(self, lane: Lane, upload: Upload, quorum_at: float) -> None:
-        await asyncio.wait((lane.task,), timeout=BLOB_DURABLE_S_MAX)
-        self._slow_peers.finished(lane.node, behind_s=self._clock.monotonic() - quorum_at)
-        self._slow_peers.ended(lane)
-        if upload.holds(lane):
-            self._on_late_holder(upload.blob_id, lane.node)
+    async def _await_late(self, stream: ReplicaStream, upload: Upload, quorum_at: float) -> None:
+        await asyncio.wait((stream.task,), timeout=BLOB_DURABLE_S_MAX)
+        self._slow_peers.finished(stream.node, behind_s=self._clock.monotonic() - quorum_at)
+        self._slow_peers.ended(stream)
+        if upload.holds(stream):
+            self._on_late_holder(upload.blob_id, stream.node)
         else:
-            lane.give_up("too late")
+            stream.abort_stream("replica did not finish in time")
 
     def _undo(self, upload: Upload, members: Sequence[PeerAddress]) -> None:
         """Clean up a failed write: abort running streams, and delete committed replicas."""
         addresses = {member.node: member for member in members}
-        for lane in upload.lanes:
-            if lane.is_alive and not lane.is_committing:
-                lane.give_up("the write was given up")
-            self._spawn(self._undo_lane(lane, addresses[lane.node], upload.blob_id))
+        for stream in upload.streams:
+            if stream.is_alive and not stream.is_committing:
+                stream.abort_stream("the write was aborted")
+            self._spawn(self._undo_stream(stream, addresses[stream.node], upload.blob_id))
 
-    async def _undo_lane(self, lane: Lane, member: PeerAddress, blob_id: BlobId) -> None:
-        await asyncio.wait((lane.task,), timeout=BLOB_DURABLE_S_MAX)
-        if lane.stored is not None:
+    async def _undo_stream(
+        self, stream: ReplicaStream, member: PeerAddress, blob_id: BlobId
+    ) -> None:
+        await asyncio.wait((stream.task,), timeout=BLOB_DURABLE_S_MAX)
+        if stream.stored is not None:
             await self._drop_at(member, blob_id)
 
     async def _drop_at(self, member: PeerAddress, blob_id: BlobId) -> None:
@@ -226,7 +234,7 @@ class BlobWriter:
         task.add_done_callback(self._background.discard)
 
 
-async def _pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece, None]:
+async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece, None]:
     """Regroup chunks of any size into pieces that end at multiples of ``PIECE_BYTES``.
 
     A shorter piece is sent when a chunk leaves enough to be worth a frame, and when the client is

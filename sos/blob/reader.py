@@ -21,8 +21,8 @@ from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId, NodeId
 
 
-def _unchecked(blob_id: BlobId) -> Unavailable:
-    return ReplicasUnreachable(f"blob {blob_id.hex()}: its only copy is not checked yet")
+def _unverified(blob_id: BlobId) -> Unavailable:
+    return ReplicasUnreachable(f"blob {blob_id.hex()}: its only replica has not been verified yet")
 
 
 class BlobStream:
@@ -109,39 +109,39 @@ class BlobReader:
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
         wanted = BlobRead(blob_id, size_bytes, crc64, holders)
-        bytes_of_range = self._cut(wanted, start, stop)
+        bytes_of_range = self._read_range(wanted, start, stop)
         try:
             first = await anext(bytes_of_range, None)
         except (Unavailable, Corruption):
-            await self._check_bad_copies(wanted, start, stop)
-            bytes_of_range = self._cut(wanted, start, stop)
+            await self._check_range_is_complete(wanted, start, stop)
+            bytes_of_range = self._read_range(wanted, start, stop)
             first = await anext(bytes_of_range, None)
         except BaseException:
             await bytes_of_range.aclose()
             raise
-        wanted.also_bad = True
+        wanted.allow_quarantined = True
         return BlobStream(
             first,
             bytes_of_range,
             self.pin([(blob_id, holders)]),
-            read_from=lambda position: self._cut(wanted, start + position, stop),
+            read_from=lambda position: self._read_range(wanted, start + position, stop),
         )
 
-    async def _check_bad_copies(self, wanted: BlobRead, start: int, stop: int) -> None:
+    async def _check_range_is_complete(self, wanted: BlobRead, start: int, stop: int) -> None:
         """Check that all replicas together, including quarantined ones, cover the whole range.
 
         Otherwise the client must get an error instead of part of the range. Raises: as ``open``.
         """
-        wanted.also_bad = True
+        wanted.allow_quarantined = True
         # Check this first: a download that is renamed into place meanwhile is then read below.
-        is_coming = await self._files.lacks_only_name(wanted.blob_id, wanted.size_bytes)
+        is_downloaded = await self._files.has_complete_download(wanted.blob_id, wanted.size_bytes)
         try:
-            async with aclosing(self._cut(wanted, start, stop)) as blocks:
+            async with aclosing(self._read_range(wanted, start, stop)) as blocks:
                 async for _ in blocks:
                     pass
         except Corruption as error:
-            if is_coming:
-                raise _unchecked(wanted.blob_id) from error
+            if is_downloaded:
+                raise _unverified(wanted.blob_id) from error
             raise
 
     async def is_here(self, *, blob_id: BlobId, size_bytes: int, crc64: bytes) -> bool:
@@ -150,13 +150,13 @@ class BlobReader:
 
         Raises: Unavailable if a complete local download has not been verified yet.
         """
-        is_coming = await self._files.lacks_only_name(blob_id, size_bytes)
+        is_downloaded = await self._files.has_complete_download(blob_id, size_bytes)
         if await self.blocks.has_valid_local_replica(
             BlobRead(blob_id, size_bytes, crc64, ()), unthrottled, lambda _: None
         ):
             return True
-        if is_coming:
-            raise _unchecked(blob_id)
+        if is_downloaded:
+            raise _unverified(blob_id)
         return False
 
     def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> Pinning:
@@ -167,7 +167,7 @@ class BlobReader:
         """Wait until the corrupt replicas found so far are quarantined."""
         await self.blocks.close()
 
-    async def _cut(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
+    async def _read_range(self, wanted: BlobRead, start: int, stop: int) -> Blocks:
         """Yield the blocks that overlap ``[start, stop)``, trimmed to that range."""
         if start == stop:
             return

@@ -14,11 +14,11 @@ from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import block_count
-from sos.blob.store.partial import DamagedCopy
+from sos.blob.store.partial import CorruptPartialDownload
 from sos.catalog.schema.model import BlobId, NodeId
 
 
-def least_busy(
+def least_busy_first(
     holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
 ) -> list[PeerAddress]:
     """Order ``holders`` by their number of pulls in flight, fewest first.
@@ -57,18 +57,18 @@ class ReplicaPuller:
         Raises: the errors of ``BlobReader.open``, DiskFull, FatalStop.
         """
         others = [holder for holder in holders if holder.node != self._self_id]
-        sources = least_busy(others, self._pulling, blob_id)
+        sources = least_busy_first(others, self._pulling, blob_id)
         wanted = BlobRead(blob_id, size_bytes, crc64, sources, is_copy=True)
         asked = Counter(source.node for source in sources[:1])
         self._pulling += asked
         try:
-            async with self._files.copying((blob_id,)):
+            async with self._files.lock_blobs((blob_id,)):
                 if await self._blocks.has_valid_local_replica(wanted, throttle, progress):
                     return 0
                 try:
-                    return await self._copy(wanted, throttle, progress, goes_on=True)
-                except DamagedCopy:
-                    return await self._copy(wanted, throttle, progress, goes_on=False)
+                    return await self._copy(wanted, throttle, progress, resume=True)
+                except CorruptPartialDownload:
+                    return await self._copy(wanted, throttle, progress, resume=False)
         finally:
             self._pulling -= asked
 
@@ -78,15 +78,15 @@ class ReplicaPuller:
         throttle: Throttle,
         progress: Callable[[int], None],
         *,
-        goes_on: bool,
+        resume: bool,
     ) -> int:
         """Download the replica and return the bytes transferred.
 
-        ``goes_on`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
+        ``resume`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
         """
         size_bytes, stop = wanted.size_bytes, wanted.block_count
         async with self._files.create(wanted.blob_id, is_copy=True) as sink:
-            begun = await sink.go_on(size_bytes, throttle) if goes_on else 0
+            begun = await sink.go_on(size_bytes, throttle) if resume else 0
             first = block_count(begun)
             async with aclosing(self._blocks.fetch(wanted, first, stop, local=False)) as blocks:
                 async for block in blocks:
@@ -96,7 +96,7 @@ class ReplicaPuller:
                     await throttle(len(block))
             if sink.size_bytes != size_bytes or sink.crc64 != wanted.crc64:
                 # A power loss may have corrupted the resumed part, which was not synced.
-                error = DamagedCopy if begun else Corruption
-                raise error(f"blob {wanted.blob_id.hex()}: the blocks are not the whole")
+                error = CorruptPartialDownload if begun else Corruption
+                raise error(f"blob {wanted.blob_id.hex()}: whole-blob checksum mismatch")
             await sink.commit()
             return size_bytes - begun

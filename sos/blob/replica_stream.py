@@ -39,7 +39,7 @@ class Target(Protocol):
     async def commit(self) -> StoredBlob: ...
 
 
-class Lane:
+class ReplicaStream:
     """The stream of one write to one member. It starts running on construction.
 
     ``on_change`` is called each time the stream takes a piece from its queue, and when it ends.
@@ -62,7 +62,7 @@ class Lane:
         self._clock = clock
         self._target = target
         self._opened: Target | None = None
-        self._new_bytes = 0  # Bytes pushed since the last ``unsent_since_last_look``.
+        self._new_bytes = 0  # Bytes pushed since the last ``unsent_since_last_poll``.
         self._on_change = on_change
         # The pieces are large, so the list stays short. None marks the end of the body.
         self._pieces: list[Piece | None] = []
@@ -79,7 +79,7 @@ class Lane:
         """Bytes held in memory for this member, in the queue or in the socket's write buffer."""
         return self.queued_bytes + (0 if self._opened is None else self._opened.unsent_bytes)
 
-    def unsent_since_last_look(self) -> int:
+    def unsent_since_last_poll(self) -> int:
         """Return how many of ``unsent_bytes`` were already buffered at the previous call."""
         new_bytes, self._new_bytes = self._new_bytes, 0
         return max(self.unsent_bytes - new_bytes, 0)
@@ -93,7 +93,7 @@ class Lane:
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
 
-    def give_up(self, reason: str) -> None:
+    def abort_stream(self, reason: str) -> None:
         """Drop this member from the write, and release its queued pieces."""
         if self.is_alive:
             self.was_dropped = True

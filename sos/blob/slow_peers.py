@@ -18,7 +18,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.blob.fanout import Upload
-from sos.blob.replica_stream import Lane
+from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
 
 # A member that finishes this long after the quorum is slow. A busy but healthy member lags by tens
@@ -26,13 +26,13 @@ from sos.catalog.schema.model import NodeId
 SLOW_S: Final = 0.1
 # A member may also lag by this share of a write that waited for it. Under full load a healthy
 # member exceeds SLOW_S, and waiting keeps it in step.
-_BORNE_SHARE: Final = 0.25
+_TOLERATED_SHARE: Final = 0.25
 # Without a new measurement for this long, writes wait for the member again.
-_BELIEVED_S: Final = 10.0
+_SLOW_EXPIRY_S: Final = 10.0
 # A member receives no new replicas while this many are unacknowledged from finished writes, and the
-# oldest of them has been pending for ``_BACKLOG_S``.
+# oldest of them has been pending for ``BACKLOG_S``.
 BACKLOG_BLOBS: Final = 8
-_BACKLOG_S: Final = 1.0
+BACKLOG_S: Final = 1.0
 # A healthy member drains the whole upload buffer in this time, even on a shared 1 Gbit/s link.
 _OVERDUE_S: Final = 1.0
 
@@ -40,27 +40,27 @@ _OVERDUE_S: Final = 1.0
 class SlowPeers:
     """Tracks the lag of each member, including this node, and the data buffered for it."""
 
-    def __init__(self, clock: Clock, *, room_bytes: int) -> None:
-        """All uploads pause while more than ``room_bytes`` is buffered."""
+    def __init__(self, clock: Clock, *, buffer_bytes_max: int) -> None:
+        """All uploads pause while more than ``buffer_bytes_max`` is buffered."""
         self._clock = clock
-        self._room_bytes = room_bytes
+        self._buffer_bytes_max = buffer_bytes_max
         self._uploads: dict[Upload, None] = {}
         # Streams that outlive their write, with the time at which the write returned.
-        self._lingering: defaultdict[NodeId, dict[Lane, float]] = defaultdict(dict)
-        self._looked_at = float("-inf")
+        self._lingering: defaultdict[NodeId, dict[ReplicaStream, float]] = defaultdict(dict)
+        self._polled_at = float("-inf")
         self._late_at: dict[NodeId, float] = {}
 
     def is_late(self, node: NodeId) -> bool:
         """Return whether ``node`` was recently too slow to be worth waiting for."""
         at = self._late_at.get(node)
-        return at is not None and self._clock.monotonic() - at < _BELIEVED_S
+        return at is not None and self._clock.monotonic() - at < _SLOW_EXPIRY_S
 
     def finished(self, node: NodeId, *, behind_s: float, write_s: float = 0.0) -> None:
         """Record that ``node`` finished a replica ``behind_s`` after the quorum.
 
         ``write_s`` is the time that the quorum took, if the write waited for ``node``.
         """
-        if behind_s < max(SLOW_S, _BORNE_SHARE * write_s):
+        if behind_s < max(SLOW_S, _TOLERATED_SHARE * write_s):
             self._late_at.pop(node, None)
         else:
             self._late_at[node] = self._clock.monotonic()
@@ -79,20 +79,23 @@ class SlowPeers:
         finally:
             del self._uploads[upload]
 
-    def linger(self, lane: Lane) -> bool:
-        """Let ``lane`` continue after its write has returned, or abort it if memory is short.
+    def linger(self, stream: ReplicaStream) -> bool:
+        """Let ``stream`` continue after its write has returned, or abort it if memory is short.
 
         If this returns True, the caller must call ``ended`` later.
         """
-        if sum(one.unsent_bytes for one in (lane, *self._late_lanes())) > self._room_bytes * 2 // 3:
-            lane.give_up("too late")
+        if (
+            sum(one.unsent_bytes for one in (stream, *self._late_streams()))
+            > self._buffer_bytes_max * 2 // 3
+        ):
+            stream.abort_stream("replica did not finish in time")
             return False
-        self._lingering[lane.node][lane] = self._clock.monotonic()
+        self._lingering[stream.node][stream] = self._clock.monotonic()
         return True
 
-    def ended(self, lane: Lane) -> None:
+    def ended(self, stream: ReplicaStream) -> None:
         """Stop tracking a stream that ``linger`` accepted."""
-        del self._lingering[lane.node][lane]
+        del self._lingering[stream.node][stream]
 
     def has_backlog(self, node: NodeId) -> bool:
         """Return whether ``node`` accepts replicas faster than it stores them.
@@ -100,28 +103,28 @@ class SlowPeers:
         TCP backpressure does not reveal this.
         """
         since = self._lingering.get(node, {}).values()
-        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= _BACKLOG_S
+        return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(since) >= BACKLOG_S
 
-    def make_room(self) -> None:
+    def shed_load(self) -> None:
         """Drop members whose buffered data is not draining. Called while uploads wait for
         memory.
         """
         now = self._clock.monotonic()
-        if now - self._looked_at < _OVERDUE_S:
+        if now - self._polled_at < _OVERDUE_S:
             return
-        self._looked_at = now
+        self._polled_at = now
         overdue: Counter[NodeId] = Counter()
-        for lanes in (self._late_lanes(), *(upload.lanes for upload in self._uploads)):
-            for lane in lanes:
-                overdue[lane.node] += lane.unsent_since_last_look()
+        for streams in (self._late_streams(), *(upload.streams for upload in self._uploads)):
+            for stream in streams:
+                overdue[stream.node] += stream.unsent_since_last_poll()
         # The threshold is a quarter, because a piece may occupy twice its size and other members
         # use part of the buffer.
-        behind = {node for node, count in overdue.items() if count > self._room_bytes // 4}
+        behind = {node for node, count in overdue.items() if count > self._buffer_bytes_max // 4}
         for upload in self._uploads:
-            upload.go_without(behind)
-        for lane in self._late_lanes():
-            if lane.node in behind and lane.unsent_bytes:
-                lane.give_up("too late")
+            upload.drop_members(behind)
+        for stream in self._late_streams():
+            if stream.node in behind and stream.unsent_bytes:
+                stream.abort_stream("replica did not finish in time")
 
-    def _late_lanes(self) -> list[Lane]:
-        return [lane for lanes in self._lingering.values() for lane in lanes]
+    def _late_streams(self) -> list[ReplicaStream]:
+        return [stream for streams in self._lingering.values() for stream in streams]

@@ -19,8 +19,10 @@ from typing import Final
 
 from sos.base.telemetry import log
 
-_EVERY_S: Final = 15.0  # Trimming blocks the event loop for a millisecond or two.
-_SHORT_EVERY_S: Final = 1.0  # With a garbage collection, trimming takes tens of milliseconds.
+TRIM_INTERVAL_S: Final = 15.0  # Trimming blocks the event loop for a millisecond or two.
+_SHORT_TRIM_INTERVAL_S: Final = (
+    1.0  # With a garbage collection, trimming takes tens of milliseconds.
+)
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
@@ -43,27 +45,27 @@ class FreeMemory:
     def close(self) -> None:
         os.close(self._figures)
 
-    async def give_back(self) -> None:
+    async def trim_periodically(self) -> None:
         """Trim the heap periodically until cancelled."""
         while True:
-            await asyncio.sleep(_EVERY_S)
-            self._give_back()
+            await asyncio.sleep(TRIM_INTERVAL_S)
+            self._trim_now()
 
     def is_short(self) -> bool:
         """Return whether new work should be rejected. This takes microseconds unless it is true."""
         if self._held_bytes() <= self._short_at_bytes:
             return False
-        if time.monotonic() - self._collected_at < _SHORT_EVERY_S:
+        if time.monotonic() - self._collected_at < _SHORT_TRIM_INTERVAL_S:
             return True
         gc.collect()
-        self._give_back()
+        self._trim_now()
         self._collected_at = time.monotonic()
         held_bytes = self._held_bytes()
         if held_bytes > self._short_at_bytes:
             log.warning("gateway.memory.short", bytes=held_bytes, bytes_max=self._short_at_bytes)
         return held_bytes > self._short_at_bytes
 
-    def _give_back(self) -> None:
+    def _trim_now(self) -> None:
         self._forget()
         if self._trim is not None:
             self._trim(ctypes.c_size_t(0))

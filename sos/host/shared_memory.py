@@ -15,16 +15,9 @@ from collections.abc import AsyncGenerator, Collection
 from contextlib import asynccontextmanager
 from typing import Final
 
-from sos.host.memory_file import new_memory_file
-
 _POLL_S: Final = 0.02
 # The struct flock of fcntl(2): type, whence, start, length, pid.
 _FLOCK: Final = struct.Struct("hhqqi4x")
-
-
-def new_memory(gateways: int) -> int:
-    """Create the lock file and return its descriptor. Raises: OSError."""
-    return new_memory_file("sos-siblings")
 
 
 class Siblings:

@@ -1,7 +1,8 @@
-"""Composition root of a gateway process (``python -m sos.node.gateway``): S3, use cases, blobs, catalog reader.
+"""The life cycle of a gateway process (``python -m sos.node.gateway``): start, serve, drain.
 
-Started by the supervisor with inherited sockets. The S3 port answers from the first moment, with 503 until
-the cluster is formed. A gateway never writes the catalog; when it dies, the supervisor starts another one.
+The supervisor starts a gateway with inherited sockets, and restarts it if it dies. The S3 port
+responds from the start, with 503 until the cluster is formed. A gateway never writes the catalog.
+``gateway_services`` builds its components, and ``gateway_jobs`` its background work.
 """
 
 from __future__ import annotations
@@ -55,15 +56,16 @@ from sos.workers.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")
 
-_DRAIN_S: Final = DRAIN_S_MAX / 2  # the supervisor's own deadline leaves the core its share
-# A thread that scans, reads or stores for a resync keeps the interpreter for so long while requests wait for it: by
-# default 5 ms, each time that the loop wakes up.
+_DRAIN_S: Final = DRAIN_S_MAX / 2  # The other half of the supervisor's deadline is for the core.
+# How long a background thread may hold the GIL while the event loop waits for it. Python's default
+# of 5 ms would be added to every wake-up of the loop.
 _SWITCH_INTERVAL_S: Final = 0.0005
-_GC_THRESHOLD: Final = 50_000  # cycles are rare here; a full collection per 700 objects costs 5 %
+# Reference cycles are rare here, and the default threshold of 700 objects costs 5% of the CPU time.
+_GC_THRESHOLD: Final = 50_000
 
 
 def main() -> None:
-    """Run one gateway until SIGTERM. Exit codes as in ``sos.base.errors``."""
+    """Run one gateway until SIGTERM. ``sos.base.errors`` defines the exit codes."""
     inheritance = receive(sys.argv[1:])
     config = inheritance.config
     log.configure(
@@ -80,7 +82,7 @@ def main() -> None:
         sys.stderr.write(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from error
     except (OSError, MemoryError, Unavailable) as error:
-        if is_shortage(error):  # as for a full disk, the supervisor tries again and again
+        if is_shortage(error):  # The supervisor keeps restarting the gateway.
             log.error("gateway.short", reason=str(error) or repr(error))
             raise SystemExit(EXIT_SHORT) from error
         if (refused := misplaced(error)) is not None:
@@ -91,7 +93,7 @@ def main() -> None:
             raise SystemExit(EXIT_DISK) from error
         if not is_no_space(error):
             raise
-        # not the code of a disk error, which ends the node: the supervisor tries again and again
+        # EXIT_DISK would stop the node. With this code the supervisor keeps restarting the gateway.
         log.error("gateway.disk.full", reason=str(error))
         raise SystemExit(1) from error
     except FatalStop as error:
@@ -159,7 +161,7 @@ async def _run(inheritance: Inheritance) -> None:
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         link.start()
-        run_in_background(memory.give_back, stack)
+        run_in_background(memory.trim_periodically, stack)
         state = await _unless_stopped(link.wait_formed(), stop)
         if state is None:
             _exit_if_removed(link)
@@ -174,12 +176,12 @@ async def _run(inheritance: Inheritance) -> None:
             die=_exit_on_disk_error,
         )
         gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
-        run_in_background(gateway.files.keep_discarding, stack)
+        run_in_background(gateway.files.retry_unlinks_forever, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack)
         open_app(app, gateway, settings, stack)
         link.set_serving()
-        # The last callback runs first: requests are answered before anything below them closes.
+        # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)
         await stop.wait()
@@ -188,13 +190,13 @@ async def _run(inheritance: Inheritance) -> None:
 
 
 def _exit_if_removed(link: CoreLink) -> None:
-    """The supervisor is to end the node, not to start another gateway. Raises: FatalStop."""
+    """Raise FatalStop if the node was removed, so that the supervisor stops the whole node."""
     if link.state.is_removed:
         raise FatalStop("this node was removed from the cluster", exit_code=EXIT_REMOVED)
 
 
 async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | None:
-    """None when the gateway is to end before that comes."""
+    """Return the result of ``awaited``, or None if ``stop`` is set first."""
     result = asyncio.ensure_future(awaited)
     stopped = asyncio.ensure_future(stop.wait())
     await asyncio.wait((result, stopped), return_when=asyncio.FIRST_COMPLETED)
@@ -206,7 +208,10 @@ async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | Non
 
 
 def _exit_on_disk_error(error: FatalStop) -> None:
-    """A sync of a blob failed: this process acknowledges nothing more (design 11). Called from any thread."""
+    """Exit at once after a disk error, so that no further write is acknowledged.
+
+    Any thread may call this.
+    """
     log.error("gateway.disk.failed", reason=str(error))
     os._exit(error.exit_code or EXIT_DISK)
 

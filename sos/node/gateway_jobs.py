@@ -27,14 +27,14 @@ from sos.workers.lifecycle import ExpiryWalk
 from sos.workers.replica_count import count_copies
 from sos.workers.resync import Resync
 from sos.workers.scrub import Scrub
-from sos.workers.scrub_state import ScrubMemory
+from sos.workers.scrub_state import ScrubStateFile
 from sos.workers.snapshot_transfer import SnapshotFetcher
 
-_RESTART_DELAY_S: Final = 5.0  # after a background task has failed
+_RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is restarted.
 
 
 def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
-    """What only one gateway of a node does: resync, copies of the catalog, unlinking."""
+    """Start the work that only one gateway per node does, such as resync, scrub and GC."""
     resync = Resync(
         access=gateway.access,
         members=gateway.members,
@@ -54,7 +54,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         verify=gateway.edges.verify_copy,
         on_fatal=gateway.edges.die,
     )
-    upkeep = Upkeep(
+    collector = Upkeep(
         access=gateway.access,
         members=gateway.members,
         files=gateway.files,
@@ -96,13 +96,13 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
 
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)
-    run_in_background(upkeep.run, stack)
+    run_in_background(collector.run, stack)
     run_in_background(lambda: put_back_rotten(gateway.access, catalog), stack)
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
     blobs = Path(gateway.config.node.data) / "blobs"
-    # One thread more than an unpaced pass uses: what was found is looked at again meanwhile.
+    # The extra thread rechecks repaired replicas during a manual pass.
     threads = DiskThreads(count=SCRUB_PARALLEL + 1, name="scrub", on_fatal=gateway.edges.die)
     stack.callback(threads.close)
     return Scrub(
@@ -116,17 +116,20 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         self_id=gateway.self_id,
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,
-        memory=ScrubMemory(blobs / SCRUB_NAME, gateway.self_id),
+        memory=ScrubStateFile(blobs / SCRUB_NAME, gateway.self_id),
         version_id=version_id,
     )
 
 
 def run_in_background(work: Callable[[], Awaitable[object]], stack: AsyncExitStack) -> None:
-    """Until it returns or ``stack`` closes. After an error it begins again: nobody would miss it for months."""
+    """Run ``work`` until it returns or ``stack`` closes.
+
+    It is restarted after an error, because a dead background task could go unnoticed for months.
+    """
 
     async def supervise() -> None:
         while True:
-            # A task of its own, so that what it raises while it is cancelled begins nothing again.
+            # ``work`` runs in its own task, so that an error during cancellation causes no restart.
             (outcome,) = await asyncio.gather(work(), return_exceptions=True)
             if not isinstance(outcome, Exception):
                 return

@@ -21,18 +21,18 @@ from sos.catalog.schema.results import ForgottenBlob
 if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.blob.store.files import BlobFiles
-    from sos.blob.store.quarantine import BadCopy
+    from sos.blob.store.quarantine import QuarantinedFile
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogAccess
     from sos.service.peers import MemberAddresses
 
 _PAGE: Final = 1000
-_TURN_S: Final = 1.0
+_POLL_S: Final = 1.0
 # A sweep lists every directory, so it runs once per this many advances of the watermark.
 _SWEEP_PERIODS: Final = 10
 # A partial download is kept for at least this long.
-_BEGUN_S: Final = 600.0
-_BAD_S: Final = 600.0  # The interval between cleanups of the quarantine.
+_PARTIALS_S: Final = 600.0
+_QUARANTINE_S: Final = 600.0  # The interval between cleanups of the quarantine.
 _PINS_S: Final = 60.0
 _INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
@@ -65,7 +65,7 @@ class Upkeep:
         self._clock = clock
         self._unlink_delay_s = unlink_delay_s
         self._sweep_s = sweep_period_s * _SWEEP_PERIODS
-        self._turn_s = min(_TURN_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
+        self.poll_interval_s = min(_POLL_S, max(unlink_delay_s, 0.05), max(self._sweep_s, 0.05))
         # Pairs of a time and the applied index seen then.
         self._applied: deque[tuple[float, int]] = deque()
         self._read_to: ForgottenBlob | None = None
@@ -73,8 +73,8 @@ class Upkeep:
         self._kept: deque[tuple[float, BlobId]] = deque()
         self._swept_floor = 0
         self._sweep_at_s = clock.monotonic()
-        self._forget_at_s = clock.monotonic()
-        self._tidy_at_s = clock.monotonic()
+        self._partials_at_s = clock.monotonic()
+        self._clean_at_s = clock.monotonic()
         self._unpin_at_s = clock.monotonic()
         # Orphans, with the time at which a sweep found them.
         self._orphans: deque[tuple[float, BlobId]] = deque()
@@ -86,18 +86,18 @@ class Upkeep:
         async with asyncio.TaskGroup() as group:
             # The sweep has its own task, because it takes minutes for millions of files.
             group.create_task(self._repeat(self.sweep))
-            await self._repeat(self._tidy)
+            await self._repeat(self._collect)
 
-    async def _tidy(self) -> None:
+    async def _collect(self) -> None:
         await self.unlink_forgotten()
-        await self.forget_begun()
+        await self.remove_stale_partials()
         await self._remove_expired_pins()
         await self._remove_unread()
-        await self.tidy_quarantine()
+        await self.clean_quarantine()
 
     async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await asyncio.sleep(self._turn_s)
+            await asyncio.sleep(self.poll_interval_s)
             try:
                 await work()
             except (Unavailable, DiskFull) as error:
@@ -105,7 +105,7 @@ class Upkeep:
             # Garbage stays on the disk, but no referenced blob is affected.
             except OSError as error:
                 log.error("upkeep.failed", why=str(error))
-            except Exception:  # noqa: BLE001 - a worker loop: after a shortage of memory or threads, deletes must still free space
+            except Exception:  # noqa: BLE001 - GC must survive a shortage of memory or threads
                 log.error("upkeep.failed", exc_info=True)
 
     async def unlink_forgotten(self) -> None:
@@ -153,17 +153,17 @@ class Upkeep:
             self._kept.pop()
             self.unlinked += 1
 
-    async def forget_begun(self) -> None:
+    async def remove_stale_partials(self) -> None:
         """Delete abandoned partial downloads, except those of blobs that no member holds."""
         now = self._clock.monotonic()
-        if now < self._forget_at_s:
+        if now < self._partials_at_s:
             return
-        self._forget_at_s = now + _BEGUN_S
+        self._partials_at_s = now + _PARTIALS_S
         begun = await self._files.begun()
         # The read barrier stops a node without a leader from deleting anything, because that node
         # may be all that ``sos recover`` has to work with.
         only = await self._access.read(partial(self._unheld, begun)) if begun else set()
-        await self._files.forget_begun(but=only)
+        await self._files.remove_stale_partials(but=only)
 
     def _unheld(self, blobs: list[BlobId], view: View) -> set[BlobId]:
         records = filter(None, map(view.blob_file, blobs))
@@ -175,20 +175,22 @@ class Upkeep:
             self._unpin_at_s = now + _PINS_S
             await self._files.remove_expired_pins()
 
-    async def tidy_quarantine(self) -> None:
+    async def clean_quarantine(self) -> None:
         """Delete quarantined files once a write quorum holds the blob, or the blob is deleted."""
         now = self._clock.monotonic()
-        if now < self._tidy_at_s:
+        if now < self._clean_at_s:
             return
-        self._tidy_at_s = now + _BAD_S
-        bad = await self._files.bad_copies()
+        self._clean_at_s = now + _QUARANTINE_S
+        bad = await self._files.quarantined()
         for start in range(0, len(bad), _PAGE):
             page = bad[start : start + _PAGE]
             absent = set(await self._files.absent([copy.blob for copy in page]))
             # Use a read barrier, because stale rows may list replicas that have since been lost.
             needless = await self._access.read(partial(self._needless, page, absent))
             waiting = await self._wait_for_repair(absent)
-            await self._files.remove_bad([copy for copy in needless if copy.blob not in waiting])
+            await self._files.remove_quarantined(
+                [copy for copy in needless if copy.blob not in waiting]
+            )
 
     async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
         """Return the blobs whose replacement fits on the disk beside the quarantined file.
@@ -200,7 +202,9 @@ class Upkeep:
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
         return set(await self._files.repairable(sizes))
 
-    def _needless(self, page: list[BadCopy], absent: set[BlobId], view: View) -> list[BadCopy]:
+    def _needless(
+        self, page: list[QuarantinedFile], absent: set[BlobId], view: View
+    ) -> list[QuarantinedFile]:
         state = self._access.link.state
         limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
         staying = {member.node for member in self._members.staying()}

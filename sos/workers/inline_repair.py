@@ -25,7 +25,7 @@ async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
         return
     log.error("service.rotten.found")
     for _ in range(_PASSES_MAX):
-        if (bad := await _pass(access)) is None:
+        if (bad := await _restore_once(access)) is None:
             check_markers.clear_rotten_bodies(catalog)
             log.info("service.rotten.put_back")
             return
@@ -44,7 +44,7 @@ async def _is_marked(catalog: Path) -> bool:
         await asyncio.sleep(_AGAIN_S)
 
 
-async def _pass(access: CatalogAccess) -> BadRow | None:
+async def _restore_once(access: CatalogAccess) -> BadRow | None:
     """Run ``restore_bodies`` once a majority is reachable.
 
     Without a majority, reporting damage would not help: an emptied member could not be rebuilt.
@@ -55,6 +55,6 @@ async def _pass(access: CatalogAccess) -> BadRow | None:
             return await access.restore_bodies()
         except Unavailable:
             pass
-        except Exception:  # noqa: BLE001 - a worker loop: nobody else would tell, or try again
+        except Exception:  # noqa: BLE001 - nothing else would log the error or retry
             log.error("service.rotten.failed", exc_info=True)
         await asyncio.sleep(_AGAIN_S)

@@ -31,11 +31,11 @@ if TYPE_CHECKING:
 
 _ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
-_JUDGED_MAX: Final = 20_000
-_REST: Final = 4  # The scan sleeps this many times as long as it has worked.
+_CHECKS_MAX: Final = 20_000
+_SLEEP_FACTOR: Final = 4  # The scan sleeps this many times as long as it has worked.
 
 
-class _Place(NamedTuple):
+class _Cursor(NamedTuple):
     """The last version of a page, with the state of its key that the next page needs."""
 
     after: VersionPosition | None = None
@@ -48,7 +48,7 @@ class _Found(NamedTuple):
     """The expired versions of one page, and the next page's position (None at the end)."""
 
     due: list[DueVersion]
-    place: _Place | None
+    cursor: _Cursor | None
 
 
 class ExpiryWalk:
@@ -84,16 +84,16 @@ class ExpiryWalk:
         """Propose the expired versions of ``bucket``, and return their number."""
         count = 0
         for prefix in _prefixes(rules):
-            place: _Place | None = _Place()
-            while place is not None:
+            cursor: _Cursor | None = _Cursor()
+            while cursor is not None:
                 started_s = self._clock.monotonic()
-                query = partial(_find_versions, bucket, rules, prefix, place, now_ms)
-                due, place = self._access.peek(query)
+                query = partial(_find_versions, bucket, rules, prefix, cursor, now_ms)
+                due, cursor = self._access.peek(query)
                 for at in range(0, len(due), EXPIRED_MAX):
                     some = tuple(due[at : at + EXPIRED_MAX])
                     await self._propose(Expire(bucket=bucket.name, now_ms=now_ms, versions=some))
                 count += len(due)
-                await self._rest(started_s)
+                await self._pause(started_s)
         return count
 
     async def _walk_uploads(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
@@ -107,7 +107,7 @@ class ExpiryWalk:
                 some = tuple(due)
                 await self._propose(Expire(bucket=bucket.name, now_ms=now_ms, uploads=some))
             count += len(due)
-            await self._rest(started_s)
+            await self._pause(started_s)
         return count
 
     async def _propose(self, command: Expire) -> None:
@@ -115,9 +115,9 @@ class ExpiryWalk:
         if isinstance(result, Rejection):
             log.info("expiry.refused", bucket=command.bucket, why=result.name)
 
-    async def _rest(self, started_s: float) -> None:
+    async def _pause(self, started_s: float) -> None:
         """Sleep, to leave most of the gateway's time and log capacity to client requests."""
-        await asyncio.sleep((self._clock.monotonic() - started_s) * _REST)
+        await asyncio.sleep((self._clock.monotonic() - started_s) * _SLEEP_FACTOR)
 
 
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
@@ -137,17 +137,17 @@ def _prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
 
 
 def _find_versions(
-    bucket: BucketRecord, rules: Rules, prefix: str, place: _Place, now_ms: int, view: View
+    bucket: BucketRecord, rules: Rules, prefix: str, cursor: _Cursor, now_ms: int, view: View
 ) -> _Found:
-    """Return the expired versions on the page after ``place``."""
+    """Return the expired versions on the page after ``cursor``."""
     page = view.list_versions(
         bucket.bucket_id,
         prefix=prefix,
-        after=place.after,
-        limit=max(1, min(_ROWS_MAX, _JUDGED_MAX // len(rules))),
+        after=cursor.after,
+        limit=max(1, min(_ROWS_MAX, _CHECKS_MAX // len(rules))),
     )
     due = []
-    _, key, written_ms, noncurrent = place
+    _, key, written_ms, noncurrent = cursor
     for entry, is_latest in zip(page.versions, page.is_latest, strict=True):
         if is_latest:
             rule = _rule_of_current(view, bucket, rules, entry, now_ms)
@@ -164,7 +164,7 @@ def _find_versions(
         key, written_ms = entry.key, entry.modified_ms
     if not page.truncated or page.last is None:
         return _Found(due, None)
-    return _Found(due, _Place(page.last, key, written_ms, noncurrent))
+    return _Found(due, _Cursor(page.last, key, written_ms, noncurrent))
 
 
 def _rule_of_current(

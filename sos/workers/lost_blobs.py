@@ -24,7 +24,7 @@ _NAMED_MAX: Final = 16  # The status shows this many. The log lists all.
 _LISTED_MAX: Final = 100_000
 
 
-class Damaged:
+class LostBlobs:
     """One node's list of lost blobs, which ``note`` keeps current.
 
     It also finds the names of the affected objects, as an operator has no other way to find them.
@@ -74,7 +74,7 @@ class Damaged:
         if wanted == self._named and not anew:
             return
         found: list[str] = []
-        told = frozenset(() if anew else self._objects)
+        logged = frozenset(() if anew else self._objects)
         uploads = await self._find_uploads(wanted) if wanted else set()
         sought = wanted | uploads
         for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
@@ -83,17 +83,19 @@ class Damaged:
                 versions, after = self._access.peek(
                     partial(_objects, bucket.bucket_id, sought, after)
                 )
-                found += [self._tell(bucket, key, version, told) for key, version in versions]
+                found += [self._describe(bucket, key, version, logged) for key, version in versions]
                 await asyncio.sleep(0)  # Yield to client requests.
         for upload in sorted(uploads):
             if (name := self._access.peek(partial(_unfinished, upload))) is not None:
-                if name not in told:
+                if name not in logged:
                     log.error("scrub.upload.damaged", upload=name)
                 found.append(name)
         self._objects, self._named = found, wanted
 
-    def _tell(self, bucket: BucketRecord, key: str, version: VersionNumber, told: Set[str]) -> str:
-        """Return the object's display name, and log it unless it is in ``told``.
+    def _describe(
+        self, bucket: BucketRecord, key: str, version: VersionNumber, logged: Set[str]
+    ) -> str:
+        """Return the object's display name, and log it unless it is in ``logged``.
 
         In a versioned bucket the name includes the version, because neither an overwrite nor a
         delete marker releases the lost blob.
@@ -101,9 +103,9 @@ class Damaged:
         name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
         if bucket.versioning is not Versioning.NEVER:
             secret = self._access.peek(lambda view: view.formation().token_secret)
-            fields["version_id"] = called = self._version_id(secret, version)
-            name += f" (only its version {called})"
-        if name not in told:
+            fields["version_id"] = version_id = self._version_id(secret, version)
+            name += f" (only its version {version_id})"
+        if name not in logged:
             log.error("scrub.object.damaged", **fields)
         return name
 

@@ -40,7 +40,7 @@ ROUTE: Final = "/stored"
 # command may follow the late replica.
 _PAUSE_S: Final = 0.25
 _IDS_MAX: Final = 4096  # This makes a message of 64 KiB.
-_RETRY_S: Final = 1.0  # Without a leader, each attempt itself takes seconds.
+RETRY_S: Final = 1.0  # Without a leader, each attempt itself takes seconds.
 _KEPT_MAX: Final = 200_000  # This is about 25 MB. The hourly inventory comparison finds any excess.
 
 
@@ -78,7 +78,7 @@ class HolderNotices:
         self._late: dict[NodeId, list[BlobId]] = {}  # Late replicas of other members.
         # Whether each local replica is present. The latest event wins.
         self._own: dict[BlobId, bool] = {}
-        self._told: dict[BlobId, bool] = {}  # The same, for the report in flight.
+        self._in_flight: dict[BlobId, bool] = {}  # The same, for the report in flight.
         self._is_failing = False
         self._task: asyncio.Task[None] | None = None
 
@@ -94,7 +94,7 @@ class HolderNotices:
         """Record that this node no longer has a valid replica of ``blob``."""
         # Every read of the blob calls this, so count the loss only once.
         with suppress(Unavailable):
-            was_here = self._own.get(blob, self._told.get(blob, True))
+            was_here = self._own.get(blob, self._in_flight.get(blob, True))
             if was_here and self._self_id in self._holders_of(blob):
                 self._losses.add()
         self._keep(blob, False)
@@ -133,19 +133,19 @@ class HolderNotices:
     async def _send_all(self) -> None:
         try:
             while self._late or self._own:
-                await asyncio.sleep(_RETRY_S if self._is_failing else _PAUSE_S)
+                await asyncio.sleep(RETRY_S if self._is_failing else _PAUSE_S)
                 late, self._late = self._late, {}
-                self._told, self._own = self._own, {}
-                await self._report(self._told)
+                self._in_flight, self._own = self._own, {}
+                await self._report(self._in_flight)
                 for address in self._members.of(frozenset(late)):
-                    await self._tell(address, late[address.node])
+                    await self._notify(address, late[address.node])
         finally:
             self._task = None
 
     async def _report(self, own: dict[BlobId, bool]) -> None:
         """Report local replicas. Failed entries are retried unless a newer event replaces them."""
         try:
-            gained, lost = await self._look(own)
+            gained, lost = await self._split_by_presence(own)
             for start in range(0, max(len(gained), len(lost)), _IDS_MAX):
                 now_gained, now_lost = gained[start:][:_IDS_MAX], lost[start:][:_IDS_MAX]
                 await self._link.report_holders(now_gained, now_lost)
@@ -159,7 +159,9 @@ class HolderNotices:
         else:
             self._is_failing = False
 
-    async def _look(self, own: dict[BlobId, bool]) -> tuple[list[BlobId], list[BlobId]]:
+    async def _split_by_presence(
+        self, own: dict[BlobId, bool]
+    ) -> tuple[list[BlobId], list[BlobId]]:
         """Split ``own`` into present and absent replicas, by the current state of the disk.
 
         Other gateways of this node may have quarantined or replaced a file. Raises: Unavailable.
@@ -172,7 +174,7 @@ class HolderNotices:
             (gained if is_here else lost).append(blob)
         return gained, lost
 
-    async def _tell(self, address: PeerAddress, blobs: list[BlobId]) -> None:
+    async def _notify(self, address: PeerAddress, blobs: list[BlobId]) -> None:
         for start in range(0, len(blobs), _IDS_MAX):
             body = b"".join(blobs[start : start + _IDS_MAX])
             try:

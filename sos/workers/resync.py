@@ -31,14 +31,14 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
 
 _PAGE: Final = 4096  # Ids per inventory page, which makes 64 KiB on the wire.
-_SIGN_OF_LIFE_ROWS: Final = 4096
+_HEARTBEAT_ROWS: Final = 4096
 _COMPARISON_BYTES: Final = 8
 # The pause after each page of rows leaves half of the gateway's time to clients.
-_REST_S: Final = 0.001
+_PAUSE_S: Final = 0.001
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.
 _BATCHES_MAX: Final = 2
 # How many blobs without any holder are retried per pass. A full comparison retries all of them.
-_AGAIN_MAX: Final = 32
+_RETRIES_MAX: Final = 32
 _REMEMBERED_MAX: Final = 100_000  # How many such blobs are remembered per member.
 
 Report = Callable[[dict[str, Any]], None]
@@ -85,7 +85,7 @@ class _Progress:
     def saw(self, size_bytes: int, *, is_missing: bool) -> None:
         """Count one row. An occasional empty report shows that a long comparison is alive."""
         self.rows_seen += 1
-        if self.rows_seen % _SIGN_OF_LIFE_ROWS == 0:
+        if self.rows_seen % _HEARTBEAT_ROWS == 0:
             self.report({})
         self.row_bytes_seen += size_bytes
         if is_missing:
@@ -128,7 +128,7 @@ class _Unheld:
 
     def __init__(self, tried_before: Set[BlobId]) -> None:
         self.tried: set[BlobId] = set()
-        self.again: list[BlobId] = []  # Blobs that this pass retries.
+        self.retried: list[BlobId] = []  # Blobs that this pass retries.
         self._tried_before = tried_before
 
     def is_due(self, blob: BlobId) -> bool:
@@ -137,9 +137,9 @@ class _Unheld:
             self.tried.add(blob)
         if blob not in self._tried_before:
             return True
-        if len(self.again) >= _AGAIN_MAX:
+        if len(self.retried) >= _RETRIES_MAX:
             return False
-        self.again.append(blob)
+        self.retried.append(blob)
         return True
 
 
@@ -178,7 +178,7 @@ class Resync:
         """
         found = self._members.of(frozenset((node,)))
         if not found:
-            raise Unavailable(f"{node} is no member")
+            raise Unavailable(f"{node} is not a member")
         # Use a read barrier. A stale view would overlook blobs that the member is listed for but
         # has lost.
         copies, counters, last = await self._access.read(
@@ -196,8 +196,8 @@ class Resync:
                 slots = asyncio.Semaphore(_BATCHES_MAX)
                 async for batch in batches:
                     await slots.acquire()
-                    asking = group.create_task(self._ask(found[0], batch, progress))
-                    asking.add_done_callback(lambda _: slots.release())
+                    request = group.create_task(self._request_pull(found[0], batch, progress))
+                    request.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error
         # The member's reports are acknowledged before they are visible here, and the core acts on
@@ -212,12 +212,12 @@ class Resync:
 
         If a retry has succeeded, the obstacle is gone, and all other blobs are retried too.
         """
-        holders = self._access.peek(lambda view: [view.holders(blob) for blob in unheld.again])
+        holders = self._access.peek(lambda view: [view.holders(blob) for blob in unheld.retried])
         known = self._members.of(frozenset(self._unheld))
         self._unheld = {one.node: self._unheld[one.node] for one in known}
         self._unheld[node] = set() if any(map(self._members.has_any, holders)) else unheld.tried
 
-    async def _ask(
+    async def _request_pull(
         self, member: PeerAddress, sizes: dict[BlobId, int], progress: _Progress
     ) -> None:
         begun_bytes = 0
@@ -229,7 +229,7 @@ class Resync:
                 progress.count(sizes, page.pulled, page.begun_bytes - begun_bytes)
                 begun_bytes = page.begun_bytes
         if sizes:
-            raise Unavailable(f"{member.node} did not say what became of {len(sizes)} blobs")
+            raise Unavailable(f"{member.node} returned no result for {len(sizes)} blobs")
 
     async def _pulled(
         self, member: PeerAddress, blobs: list[BlobId]
@@ -262,7 +262,7 @@ class Resync:
             if len(page) < ROWS:
                 return
             after = owed.blob
-            await asyncio.sleep(_REST_S)
+            await asyncio.sleep(_PAUSE_S)
 
     def _owed_page(self, node: NodeId, after: bytes, view: View) -> list[tuple[OwedBlob, bool]]:
         """Return a page of missing replicas, each with whether any member holds the blob."""
@@ -280,7 +280,7 @@ class Resync:
         current = await anext(present, None)
         after = b""
         while True:
-            page = self._access.peek(_named_page(after, last))
+            page = self._access.peek(_blob_page(after, last))
             for record in page:
                 while current is not None and current < record.blob:
                     # Garbage collection handles unreferenced files.
@@ -293,7 +293,7 @@ class Resync:
                 progress.owed = (0, 0)
                 return
             after = page[-1].blob
-            await asyncio.sleep(_REST_S)
+            await asyncio.sleep(_PAUSE_S)
 
     async def _inventory(self, member: PeerAddress) -> AsyncIterator[BlobId]:
         after: BlobId | None = None
@@ -305,7 +305,7 @@ class Resync:
                 page = await self._peers.inventory(member, after, _PAGE, comparison=comparison)
             for blob in page:
                 if after is not None and blob <= after:  # The merge might otherwise never end.
-                    raise Unavailable(f"the inventory of {member.node} does not ascend")
+                    raise Unavailable(f"the inventory of {member.node} is not in ascending order")
                 after = blob
                 yield blob
             if len(page) < _PAGE:
@@ -333,5 +333,5 @@ def _forgotten(outcomes: list[Pulled], view: View) -> list[BlobId]:
     return [one.blob for one in outcomes if not view.has_blob_file(one.blob)]
 
 
-def _named_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:
+def _blob_page(after: bytes, last: bytes) -> Callable[[View], list[BlobRecord]]:
     return lambda view: [record for record in view.blobs(after, ROWS) if record.blob <= last]

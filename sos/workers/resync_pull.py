@@ -75,7 +75,7 @@ class Outcomes(NamedTuple):
     begun_bytes: int = 0
 
 
-class _Named(NamedTuple):
+class _Referenced(NamedTuple):
     """A blob that is stored as a file, with its listed holders."""
 
     record: BlobRecord
@@ -86,11 +86,11 @@ class _Group(NamedTuple):
     """The blobs for one worker. With ``sources``, they are requested as one batch."""
 
     sources: tuple[PeerAddress, ...]
-    blobs: list[_Named]
+    blobs: list[_Referenced]
 
 
 @dataclass(slots=True)
-class _Pulling:
+class _PullState:
     """The state shared by the workers of one request.
 
     ``begun`` holds the bytes received for each blob whose result is not reported yet.
@@ -145,8 +145,8 @@ class Puller:
         self._pulled_bytes = metrics.counter("sos_resync_pulled_bytes", "Bytes of these blobs.")
         self._throttle = throttle
         self._slots = asyncio.Semaphore(RESYNC_PARALLEL)
-        self._slots_of_large = asyncio.Semaphore(RESYNC_PARALLEL_LARGE)
-        self._slots_of_bundles = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
+        self._large_slots = asyncio.Semaphore(RESYNC_PARALLEL_LARGE)
+        self._batch_slots = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
 
     def serve(self, server: PeerServer) -> None:
         """Accept pull requests from the leader's gateway on the blob port."""
@@ -159,14 +159,16 @@ class Puller:
         then unknown. Raises: Unavailable.
         """
         # The read barrier ensures that this view has everything that the leader saw.
-        wanted = await self._access.read(lambda view: _named(view, blobs[:ROWS]))
+        wanted = await self._access.read(lambda view: _referenced(view, blobs[:ROWS]))
         for start in range(ROWS, len(blobs), ROWS):
             await asyncio.sleep(0)
-            wanted += self._access.peek(_named_among(blobs[start : start + ROWS]))
+            wanted += self._access.peek(_referenced_among(blobs[start : start + ROWS]))
         named = {record.blob for record, _ in wanted}
         yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
-        nowhere = await self._nowhere(wanted)
-        pulling = _Pulling(iter(self._groups([w for w in wanted if w.record.blob not in nowhere])))
+        nowhere = await self._unrecoverable(wanted)
+        pulling = _PullState(
+            iter(self._groups([w for w in wanted if w.record.blob not in nowhere]))
+        )
         pulling.add(*(Pulled(blob, is_here=False) for blob in sorted(nowhere)))
         workers = [asyncio.create_task(self._work(pulling)) for _ in range(RESYNC_PARALLEL)]
         try:
@@ -175,18 +177,18 @@ class Puller:
                     await _wait(pulling.changed, _PROGRESS_S)
                 if pulling.done and workers:
                     await asyncio.wait(workers, timeout=_GATHER_S)
-                workers = _living(workers)
+                workers = _running(workers)
                 finished = pulling.take()
-                told = await self._tell(finished) if finished else finished
-                if told is None:
+                reported = await self._report(finished) if finished else finished
+                if reported is None:
                     return
-                yield Outcomes(told, pulling.begun.total())
+                yield Outcomes(reported, pulling.begun.total())
         finally:
             for worker in workers:
                 worker.cancel()
             await asyncio.gather(*workers, return_exceptions=True)
 
-    async def _nowhere(self, wanted: Sequence[_Named]) -> frozenset[BlobId]:
+    async def _unrecoverable(self, wanted: Sequence[_Referenced]) -> frozenset[BlobId]:
         """Return the blobs without a holder for which no member has even a quarantined file.
 
         Finding this out blob by blob would take minutes for thousands of blobs.
@@ -199,7 +201,7 @@ class Puller:
             log.warning("resync.blobs.nowhere", blobs=len(nowhere))
         return nowhere
 
-    def _groups(self, wanted: Sequence[_Named]) -> list[_Group]:
+    def _groups(self, wanted: Sequence[_Referenced]) -> list[_Group]:
         """Batch small blobs that have the same holders. Every other blob is its own group."""
         groups: list[_Group] = []
         open_ones: dict[frozenset[NodeId], _Group] = {}
@@ -214,24 +216,24 @@ class Puller:
                 groups.append(group)
                 if group.sources:
                     open_ones[holders] = group
-            group.blobs.append(_Named(record, holders))
+            group.blobs.append(_Referenced(record, holders))
         return groups
 
-    async def _work(self, pulling: _Pulling) -> None:
+    async def _work(self, pulling: _PullState) -> None:
         try:
             for group in pulling.queue:
                 if not self._files.has_room():
-                    await self._without_room(group, pulling)
+                    await self._pull_on_full_disk(group, pulling)
                     continue
-                here = await self._together(group)
+                here = await self._pull_batch(group)
                 pulling.add(*(Pulled(r.blob, True) for r, _ in group.blobs if r.blob in here))
                 for named in group.blobs:
                     if named.record.blob not in here:
-                        pulling.add(Pulled(named.record.blob, await self._one(named, pulling)))
+                        pulling.add(Pulled(named.record.blob, await self._pull_one(named, pulling)))
         finally:
             pulling.changed.set()
 
-    async def _without_room(self, group: _Group, pulling: _Pulling) -> None:
+    async def _pull_on_full_disk(self, group: _Group, pulling: _PullState) -> None:
         """Handle ``group`` on a full disk, without downloading data that cannot be stored.
 
         Existing files are still verified, and quarantined replicas are still replaced.
@@ -239,14 +241,14 @@ class Puller:
         sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
         left_out = set(await self._files.absent([*sizes])) - {*await self._files.repairable(sizes)}
         for named in group.blobs:
-            is_here = named.record.blob not in left_out and await self._one(named, pulling)
+            is_here = named.record.blob not in left_out and await self._pull_one(named, pulling)
             pulling.add(Pulled(named.record.blob, is_here))
 
-    async def _together(self, group: _Group) -> frozenset[BlobId]:
+    async def _pull_batch(self, group: _Group) -> frozenset[BlobId]:
         """Pull ``group`` as one batch, and return the blobs that arrived."""
         if not group.sources or len(group.blobs) == 1:
             return frozenset()
-        async with self._slots_of_bundles:
+        async with self._batch_slots:
             copied = await self._bundles.pull(
                 group.sources,
                 [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
@@ -256,14 +258,14 @@ class Puller:
         self._count(came, size_bytes=sum(record.size_bytes for record, _ in came))
         return copied
 
-    async def _one(self, named: _Named, pulling: _Pulling) -> bool:
+    async def _pull_one(self, named: _Referenced, pulling: _PullState) -> bool:
         """Pull one blob. Return whether a valid replica is now present or no longer needed."""
         record, holders = named
 
         def came(size_bytes: int) -> None:
             pulling.begun[record.blob] = size_bytes
 
-        slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._slots_of_large
+        slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._large_slots
         async with slots:
             await self._throttle(RESYNC_BLOB_BYTES)
             try:
@@ -284,14 +286,14 @@ class Puller:
                 self._count([named], size_bytes=copied)
             return True
 
-    def _count(self, copied: Sequence[_Named], *, size_bytes: int) -> None:
+    def _count(self, copied: Sequence[_Referenced], *, size_bytes: int) -> None:
         self._pulled_blobs.add(len(copied))
         self._pulled_bytes.add(size_bytes)
         for record, holders in copied:
             if self._self_id in holders:
                 self._on_missed(record.blob)
 
-    async def _tell(self, finished: list[Pulled]) -> list[Pulled] | None:
+    async def _report(self, finished: list[Pulled]) -> list[Pulled] | None:
         """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
         # Garbage collection may have handled a deleted blob before its file arrived, so drop the
@@ -303,8 +305,8 @@ class Puller:
         # While earlier reports waited for a leader, a read may have quarantined a new replica and
         # reported the loss.
         gone = set(await self._files.absent([blob for blob in gained if blob in named]))
-        told = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
-        lost = [blob for blob, is_here in told if not is_here]
+        reported = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
+        lost = [blob for blob, is_here in reported if not is_here]
         # On a full disk the same blobs fail every time, and repeated log entries would use up the
         # remaining space.
         if lost and not self._files.has_room():
@@ -313,13 +315,13 @@ class Puller:
         hit("resync.before_report")
         try:
             await self._link.report_holders(
-                [blob for blob, is_here in told if is_here and blob in named],
+                [blob for blob, is_here in reported if is_here and blob in named],
                 lost,
             )
         except Unavailable as error:
             log.warning("resync.unreported", blobs=len(finished), why=str(error))
             return None
-        return told
+        return reported
 
     async def _pull_route(self, exchange: PeerExchange) -> None:
         received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
@@ -329,16 +331,16 @@ class Puller:
             await exchange.answer_body(pieces)
 
 
-def _named_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Named]]:
-    return lambda view: _named(view, blobs)
+def _referenced_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Referenced]]:
+    return lambda view: _referenced(view, blobs)
 
 
-def _named(view: View, blobs: Sequence[BlobId]) -> list[_Named]:
+def _referenced(view: View, blobs: Sequence[BlobId]) -> list[_Referenced]:
     found = []
     for blob in blobs:
         record = view.blob_file(blob)
         if record is not None:
-            found.append(_Named(record, frozenset(record.holders)))
+            found.append(_Referenced(record, frozenset(record.holders)))
     return found
 
 
@@ -350,7 +352,7 @@ async def _wait(changed: asyncio.Event, seconds: float) -> None:
         return
 
 
-def _living(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
+def _running(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
     """Return the workers that are still running, and re-raise the error of any that failed."""
     for worker in workers:
         if worker.done():
@@ -362,7 +364,7 @@ def _living(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
 _OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
 # Each page ends with a pseudo id: this prefix followed by ``begun_bytes``. An older leader ignores
 # ids that it did not request.
-_BEGUN: Final = b"\xff" * 8
+_PROGRESS_PREFIX: Final = b"\xff" * 8
 
 
 async def as_pieces(
@@ -370,7 +372,9 @@ async def as_pieces(
 ) -> AsyncGenerator[tuple[bytes, int], None]:
     async with aclosing(pages):
         async for page in pages:
-            begun = Pulled(BlobId(_BEGUN + page.begun_bytes.to_bytes(8, "big")), is_here=False)
+            begun = Pulled(
+                BlobId(_PROGRESS_PREFIX + page.begun_bytes.to_bytes(8, "big")), is_here=False
+            )
             piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
             yield piece, crc64nvme(piece)
 
@@ -378,12 +382,14 @@ async def as_pieces(
 def parse_outcomes(data: bytes | memoryview) -> Outcomes:
     """Decode one page of results. Raises: Unavailable if it is malformed."""
     if len(data) % _OUTCOME_BYTES:
-        raise Unavailable("the member answered something else")
+        raise Unavailable("malformed pull response")
     data = bytes(data)
     pulled = [
         Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
         for at in range(0, len(data), _OUTCOME_BYTES)
     ]
-    if pulled and pulled[-1].blob.startswith(_BEGUN):
-        return Outcomes(pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_BEGUN), "big"))
+    if pulled and pulled[-1].blob.startswith(_PROGRESS_PREFIX):
+        return Outcomes(
+            pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_PROGRESS_PREFIX), "big")
+        )
     return Outcomes(pulled)

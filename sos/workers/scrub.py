@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogAccess
     from sos.service.peers import MemberAddresses
     from sos.workers.resync_pull import Outcomes
-    from sos.workers.scrub_state import ScrubMemory
+    from sos.workers.scrub_state import ScrubStateFile
 
 from sos.workers.scrub_progress import ScrubProgress
 from sos.workers.scrub_repair import ScrubRepairer
@@ -70,7 +70,7 @@ class Scrub:
         self_id: NodeId,
         clock: Clock,
         bytes_s: int,
-        memory: ScrubMemory,
+        memory: ScrubStateFile,
         version_id: VersionId,
         start_s: float = SCRUB_START_S,
         repair_s_max: float = SCRUB_REPAIR_S_MAX,
@@ -183,9 +183,7 @@ class Scrub:
         finally:
             if self._progress.mode == "paced":
                 self._progress.mode = "resting"
-        if (
-            position is self._progress.position
-        ):  # Otherwise a manual pass has superseded this one.
+        if position is self._progress.position:  # Otherwise a manual pass has superseded this one.
             self._progress.finish_pass(position)
 
     async def _watch(self, report: Report) -> None:
@@ -209,7 +207,7 @@ class Scrub:
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))
-            except Exception:  # noqa: BLE001 - a worker loop: status would keep its last figures, and nobody tell
+            except Exception:  # noqa: BLE001 - otherwise the status would silently go stale
                 log.error("scrub.unseen", exc_info=True)
             await asyncio.sleep(WATCH_INTERVAL_S)
 

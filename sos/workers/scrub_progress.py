@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.telemetry import log
-from sos.workers.lost_blobs import Damaged
+from sos.workers.lost_blobs import LostBlobs
 from sos.workers.scrub_state import Position
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogAccess
-    from sos.workers.scrub_state import ScrubMemory
+    from sos.workers.scrub_state import ScrubStateFile
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
 
@@ -23,7 +23,7 @@ class ScrubProgress:
     """The state that the scrub jobs, the scanner and the repairer share."""
 
     def __init__(
-        self, access: CatalogAccess, self_id: NodeId, clock: Clock, memory: ScrubMemory
+        self, access: CatalogAccess, self_id: NodeId, clock: Clock, memory: ScrubStateFile
     ) -> None:
         self._access = access
         self._self_id = self_id
@@ -42,7 +42,7 @@ class ScrubProgress:
         self._last_bytes_s: int | None = None
         self._saved_at = clock.monotonic()
 
-    def values(self, lost: Damaged, *, unrepaired: int) -> dict[str, Any]:
+    def values(self, lost: LostBlobs, *, unrepaired: int) -> dict[str, Any]:
         """Return the figures that ``sos scrub`` and the status show."""
         position = self.manual or self.position
         total = max(self.bytes_total(), position.bytes_total, position.bytes_done)

@@ -16,7 +16,7 @@ from sos.base.limits import (
 from sos.base.telemetry import log
 from sos.blob.store.verify import Checked, Expected, State
 from sos.catalog.schema.model import BlobId, BlobRecord
-from sos.workers.lost_blobs import Damaged, VersionId
+from sos.workers.lost_blobs import LostBlobs, VersionId
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -68,7 +68,7 @@ class ScrubRepairer:
         self.unrepaired: dict[
             BlobId, Expected
         ] = {}  # Bad local replicas that are not replaced yet.
-        self.lost_blobs = Damaged(access, members, version_id)
+        self.lost_blobs = LostBlobs(access, members, version_id)
         self._missing_after = b""
 
     @property

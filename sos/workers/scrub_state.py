@@ -32,7 +32,7 @@ class Position:
     unreadable: int = 0  # Replicas that exist but could not be read.
 
 
-class Remembered(NamedTuple):
+class SavedScrubState(NamedTuple):
     """The paced pass's position, and the end time and unreadable count of the last full pass."""
 
     position: Position
@@ -40,7 +40,7 @@ class Remembered(NamedTuple):
     last_unreadable: int = 0
 
 
-class ScrubMemory:
+class ScrubStateFile:
     """Persists the paced pass's position. The file is only a hint, so it is never synced."""
 
     def __init__(self, path: Path, node: NodeId) -> None:
@@ -48,14 +48,14 @@ class ScrubMemory:
         self._path = path
         self._node = node
 
-    def load(self) -> Remembered:
+    def load(self) -> SavedScrubState:
         """Load the saved state. A torn, missing or newer file gives a fresh start."""
         try:
             document = json.loads(self._path.read_text())
             if document.get("version", _VERSION) > _VERSION:
-                return Remembered(Position())
+                return SavedScrubState(Position())
             if document["node"] != self._node:
-                return Remembered(Position())
+                return SavedScrubState(Position())
             last = document["last_pass_ms"]
             position = Position(
                 is_in_catalog=bool(document["is_in_catalog"]),
@@ -66,9 +66,9 @@ class ScrubMemory:
                 unreadable=int(document.get("unreadable", 0)),
             )
             unreadable = int(document.get("last_unreadable", 0))
-            return Remembered(position, None if last is None else int(last), unreadable)
+            return SavedScrubState(position, None if last is None else int(last), unreadable)
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
-            return Remembered(Position())
+            return SavedScrubState(Position())
 
     def save(self, position: Position, last_pass_ms: int | None, last_unreadable: int = 0) -> None:
         document = {

@@ -21,7 +21,7 @@ from sos.base.limits import BLOCK_BYTES, COPY_SYNC_BYTES, MIB, SNAPSHOT_COPIES_M
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.messages import Status
-from sos.blob.store.disk_threads import to_its_end
+from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
@@ -45,17 +45,17 @@ ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
-_COPY_S_MAX: Final = 600.0  # Enough to write a snapshot of 100 GiB at 200 MiB/s.
+_WRITE_S_MAX: Final = 600.0  # Enough to write a snapshot of 100 GiB at 200 MiB/s.
 # Consecutive attempts without progress. A transfer over a slow link can take hours.
 _ATTEMPTS_MAX: Final = 8
-_PAUSE_S: Final = 0.5
+RETRY_PAUSE_S: Final = 0.5  # The pause before a fetch resumes.
 # A snapshot unread for this long is deleted when another one is requested.
-_GIVEN_UP_S: Final = 60.0
+_ABANDONED_S: Final = 60.0
 # How long the size of a snapshot that did not fit is remembered. Deletes may shrink the catalog.
 _SIZE_KEPT_S: Final = 300.0
 
 
-class _NoRoom(Unavailable):
+class _NoSpace(Unavailable):
     """The local disk has no space for a snapshot."""
 
 
@@ -119,7 +119,7 @@ class SnapshotServer:
                 if int(offset) > 0:
                     await exchange.answer(Status.NOT_HERE)
                     return
-                await self._make(path, exchange.sender)
+                await self._write_snapshot(path, exchange.sender)
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -146,9 +146,9 @@ class SnapshotServer:
             yield piece, crc64nvme(piece)
             offset += len(piece)
 
-    async def _make(self, path: Path, member: NodeId) -> None:
+    async def _write_snapshot(self, path: Path, member: NodeId) -> None:
         """Write a snapshot for ``member`` to ``path``. Raises: Unavailable."""
-        self._make_room(member)
+        self._remove_abandoned(member)
         if member in self._served:  # The member may have found the last snapshot corrupt.
             self._served.remove(member)
             await self._restore_bodies()
@@ -169,22 +169,22 @@ class SnapshotServer:
             _stop_for_disk(error, part, self._on_fatal)
             _unlink(part)
             log.warning("snapshot.copy.failed", member=member, why=str(error))
-            raise Unavailable(f"the copy failed: {error}") from error
+            raise Unavailable(f"writing the snapshot failed: {error}") from error
         except BaseException:
             _unlink(part)
             raise
 
-    def _make_room(self, member: NodeId) -> None:
+    def _remove_abandoned(self, member: NodeId) -> None:
         """Delete abandoned snapshots. Raises: Unavailable if too many remain."""
         # An operator may have deleted the directory.
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        self._remove_old(_GIVEN_UP_S)
+        self._remove_old(_ABANDONED_S)
         # The member may have a new incarnation since its last fetch.
         name, _, _ = member.partition("@")
         for path in self._directory.glob(f"{name}@*"):
             _unlink(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:
-            raise Unavailable("too many copies of the catalog are being served")
+            raise Unavailable("too many catalog snapshots are being served")
 
     def _remove_old(self, unread_s: float) -> None:
         # File times follow the wall clock, which can jump either way. At worst a snapshot is
@@ -232,7 +232,7 @@ class SnapshotFetcher:
         """
         found = self._members.of(frozenset((node,)))
         if not found:
-            raise Unavailable(f"{node} is no member")
+            raise Unavailable(f"{node} is not a member")
         await asyncio.to_thread(empty_directory, self._directory)
         # Check the space before making the peer write its whole catalog again.
         at, size_bytes = self._too_large or (0.0, 0)
@@ -243,8 +243,8 @@ class SnapshotFetcher:
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
-            await self._copy(found[0], token, descriptor, report)
-            await to_its_end(asyncio.to_thread(os.fsync, descriptor))
+            await self._download(found[0], token, descriptor, report)
+            await await_uncancelled(asyncio.to_thread(os.fsync, descriptor))
             await self._verify(path)
         except BaseException as error:
             _stop_for_disk(error, path, self._on_fatal)
@@ -254,20 +254,22 @@ class SnapshotFetcher:
             os.close(descriptor)
         return {"path": str(path)}
 
-    async def _copy(self, peer: PeerAddress, token: str, descriptor: int, report: Report) -> None:
+    async def _download(
+        self, peer: PeerAddress, token: str, descriptor: int, report: Report
+    ) -> None:
         offset, size_bytes, attempts = 0, -1, 0
         while attempts < _ATTEMPTS_MAX:
             attempts += 1
             try:
                 target = f"{ROUTE}{token}?offset={offset}"
                 async with self._peers.call(
-                    peer, "GET", target, answer_s_max=_COPY_S_MAX
+                    peer, "GET", target, answer_s_max=_WRITE_S_MAX
                 ) as answer:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
                     report({"bytes_done": offset, "bytes_total": size_bytes})
                     async for piece, _ in answer.body():
-                        await to_its_end(
+                        await await_uncancelled(
                             asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
@@ -275,11 +277,11 @@ class SnapshotFetcher:
                         if piece:
                             attempts = 0
                         if offset % COPY_SYNC_BYTES < len(piece):
-                            await to_its_end(asyncio.to_thread(os.fdatasync, descriptor))
+                            await await_uncancelled(asyncio.to_thread(os.fdatasync, descriptor))
                         hit("resync.catalog.half")
             except NotHere as error:
-                raise Unavailable("the peer no longer has the copy") from error
-            except _NoRoom:
+                raise Unavailable("the peer no longer has the snapshot") from error
+            except _NoSpace:
                 self._too_large = (asyncio.get_running_loop().time(), size_bytes)
                 raise
             except Unavailable as error:
@@ -289,8 +291,8 @@ class SnapshotFetcher:
             # Every piece was verified, so a lost END frame does not matter.
             if offset == size_bytes:
                 return
-            await asyncio.sleep(_PAUSE_S)
-        raise Unavailable(f"a copy of {offset} of {size_bytes} bytes")
+            await asyncio.sleep(RETRY_PAUSE_S)
+        raise Unavailable(f"incomplete snapshot: {offset} of {size_bytes} bytes")
 
 
 async def verify_in_child(path: Path) -> None:
@@ -302,7 +304,7 @@ async def verify_in_child(path: Path) -> None:
         await scan_copy(path)
     except Corruption as error:
         log.error("snapshot.copy.damaged", why=str(error))
-        raise Unavailable(f"the copy is damaged: {error}") from error
+        raise Unavailable(f"the snapshot is damaged: {error}") from error
 
 
 def _stop_for_disk(error: BaseException, path: Path, on_fatal: Callable[[FatalStop], None]) -> None:
@@ -318,8 +320,9 @@ def _check_space(directory: Path, needed_bytes: int, *, disk: str = OWN_DISK_WOR
     which client writes are rejected, because a member cannot recover without its snapshot.
     """
     if (lacking := needed_bytes - free_bytes(directory)) > 0:
-        raise _NoRoom(
-            f"{disk} has no room for a copy of the catalog: {ceil(lacking / MIB)} MiB more must be free"
+        raise _NoSpace(
+            f"{disk} has no room for a copy of the catalog: "
+            f"{ceil(lacking / MIB)} MiB more must be free"
         )
 
 

@@ -24,7 +24,7 @@ import pytest
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
 from sos.base.clock import ManualClock, SystemIds
-from sos.base.errors import Corruption, DiskFull, FatalStop, StorageFull, Unavailable
+from sos.base.errors import Corruption, FatalStop, StorageFull, Unavailable
 from sos.base.limits import (
     BLOCK_BYTES,
     MIB,
@@ -33,7 +33,7 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOBS,
 )
 from sos.blob import quorum_writer
-from sos.blob.quorum_writer import PIECE_BYTES, _pieces
+from sos.blob.quorum_writer import PIECE_BYTES, to_pieces
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc import client as peer_client
 from sos.blob.rpc.batch_fetch import BundleReader, BundleServer, WantedBlob
@@ -88,7 +88,7 @@ def test_put_and_get(tmp_path: Path, size: int) -> None:
     run(tmp_path, 2, test)
 
 
-def test_not_here_is_told_apart_from_damage(tmp_path: Path) -> None:
+def test_not_here_differs_from_damaged(tmp_path: Path) -> None:
     """Missing and corrupt are distinct responses. The holder quarantines and reports corruption."""
 
     async def test(made: list[Node]) -> None:
@@ -118,9 +118,9 @@ def test_drop_asks_the_catalog(tmp_path: Path) -> None:
             await two.put(blob(number), b"bytes")
         two.named.add(blob(1))
         assert await one.peers.pin(two.address, [blob(2), blob(9)]) == [blob(2)]
-        with pytest.raises(PeerRefused, match="names"):
+        with pytest.raises(PeerRefused, match="references"):
             await one.peers.drop(two.address, blob(1))
-        with pytest.raises(PeerRefused, match="pins"):
+        with pytest.raises(PeerRefused, match="pinned"):
             await one.peers.drop(two.address, blob(2))
         await one.peers.drop(two.address, blob(3))
         assert two.stored() == [blob(1).hex(), blob(2).hex()]
@@ -146,7 +146,7 @@ def test_a_long_read_pins_its_blob_at_every_holder(
         async with stream:
             await until(lambda: all(_is_pinned(node, blob(1)) for node in (one, two)))
             assert not await two.files.drop(blob(1))
-            with pytest.raises(PeerRefused, match="pins"):
+            with pytest.raises(PeerRefused, match="pinned"):
                 await reader.peers.drop(one.address, blob(1))
             await one.stop_serving()
             assert b"".join([bytes(view) async for view in stream]) == body(3 * BLOCK_BYTES)
@@ -192,7 +192,7 @@ def test_one_holders_trouble_ends_no_pin(
     run(tmp_path, 2, test)
 
 
-def test_a_stream_lets_go_of_its_block_and_goes_on_anywhere(tmp_path: Path) -> None:
+def test_stream_releases_its_block_and_restarts_at_any_offset(tmp_path: Path) -> None:
     """P7, P18: a stream that waits for its client holds no block, and rereads and verifies
     later.
     """
@@ -295,7 +295,7 @@ def test_connections_of_a_busy_moment_are_closed_again(
     run(tmp_path, 2, test)
 
 
-def test_connections_to_a_node_that_left_are_not_kept_for_ever(tmp_path: Path) -> None:
+def test_connections_to_a_removed_node_are_released(tmp_path: Path) -> None:
     """P18: the node is never called again, and even a closed connection keeps its buffer."""
 
     async def test(made: list[Node]) -> None:
@@ -329,7 +329,7 @@ def test_connections_are_reused_and_survive_a_restart(tmp_path: Path) -> None:
 
 
 # --- authentication -------------------------------------------------------------------------------
-def _stranger(tmp_path: Path, **options: bytes) -> Node:
+def _outsider(tmp_path: Path, **options: bytes) -> Node:
     return Node(7, tmp_path / "n7", **options)
 
 
@@ -344,7 +344,7 @@ def test_foreign_key_and_cluster(tmp_path: Path, options: dict[str, bytes], reas
     """A different key or cluster is rejected, with the reason, before any body byte is read."""
 
     async def test(made: list[Node]) -> None:
-        stranger = _stranger(tmp_path, **options)
+        stranger = _outsider(tmp_path, **options)
         with pytest.raises(PeerRefused, match=reason):
             async with stranger.peers.put(made[0].address, blob(1)):
                 pass
@@ -463,7 +463,7 @@ def test_garbage_from_strangers(tmp_path: Path, garbage: bytes) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_strangers_empty_frames_are_not_all_cut() -> None:
+def test_flood_of_empty_frames_is_not_parsed() -> None:
     """Parsing a MiB of empty frames before the handshake would block a gateway for a second."""
 
     async def frames_taken() -> int:
@@ -487,11 +487,11 @@ async def _reaches(node: Node, other: Node) -> bool:
     return True
 
 
-def test_strangers_that_take_every_place_give_way_to_a_member(
+def test_unauthenticated_connections_are_evicted_for_a_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Unauthenticated connections that fill all slots must not lock members out."""
-    monkeypatch.setattr("sos.blob.rpc.server.STRANGERS_MAX", 8)
+    monkeypatch.setattr("sos.blob.rpc.server.UNAUTHENTICATED_MAX", 8)
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -596,7 +596,7 @@ def test_request_out_of_place(tmp_path: Path) -> None:
 @pytest.fixture
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make writes wait for all replicas, because on a busy machine any of them may be late."""
-    for name in ("_REST_S_MIN", "_REST_S_MAX"):
+    for name in ("STRAGGLER_WAIT_S_MIN", "STRAGGLER_WAIT_S_MAX"):
         monkeypatch.setattr(quorum_writer, name, 20.0)
 
 
@@ -709,11 +709,8 @@ def test_full_disks(tmp_path: Path) -> None:
     """One full peer only misses its replica. A full quorum raises StorageFull and keeps nothing."""
 
     async def test(made: list[Node]) -> None:
-        def full(_: object) -> None:
-            raise DiskFull("full")
-
         def fill(node: Node) -> None:
-            object.__setattr__(node.files._spool, "check_space", full)
+            node.files.has_room = lambda: False
 
         fill(made[2])
         written = await made[0].write(blob(1), body(3 * MIB), made)
@@ -730,7 +727,7 @@ def test_full_disks(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_the_own_copy_of_a_named_blob_is_not_dropped_either(tmp_path: Path) -> None:
+def test_writer_keeps_the_local_replica_of_a_referenced_blob(tmp_path: Path) -> None:
     """The local writer follows the same rule as a drop request from another member."""
 
     async def test(made: list[Node]) -> None:
@@ -781,10 +778,10 @@ def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
     """P19: after a local I/O error, the coordinator stops even if the others form a quorum."""
 
     async def test(made: list[Node]) -> None:
-        def broken(_: object) -> None:
+        def broken() -> bool:
             raise OSError(5, "Input/output error")
 
-        object.__setattr__(made[0].files._spool, "check_space", broken)
+        made[0].files.has_room = broken
         with pytest.raises(FatalStop):
             await made[0].write(blob(1), body(100_000), made)
         assert len(made[0].fatal) == 1
@@ -805,7 +802,7 @@ def test_slow_client_keeps_its_members(tmp_path: Path) -> None:
                 clock.advance(1)
                 yield bytes([number]) * 20_000
 
-        async for piece in _pieces(source(), clock):
+        async for piece in to_pieces(source(), clock):
             sizes.append(len(piece.data))
         assert sum(sizes) == 800_000
         assert max(sizes) < 150_000
@@ -878,7 +875,7 @@ def test_a_member_with_a_slow_disk_is_not_waited_for(
 
     async def test(made: list[Node]) -> None:
         released = threading.Event()
-        disk = made[2].files._disk
+        disk = made[2].disk
         plain = disk.syncing_directory
 
         @contextmanager
@@ -1027,7 +1024,7 @@ def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_a_disk_that_reads_again_gives_its_copy_back(
+def test_replica_is_recovered_after_a_transient_disk_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P7: disk errors may be transient, and the unreadable replica may be the only one."""
@@ -1118,7 +1115,7 @@ def test_source_dies_in_mid_stream(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_a_holder_that_is_asked_in_vain_reports_it(tmp_path: Path) -> None:
+def test_holder_reports_a_missing_replica_when_asked_for_it(tmp_path: Path) -> None:
     """A replica that vanished silently is reported as lost on the first request for it."""
 
     async def test(made: list[Node]) -> None:
@@ -1176,7 +1173,7 @@ def test_pull(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
+def test_large_pull_resumes_after_an_interruption(tmp_path: Path) -> None:
     """A large pull resumes after its source disappears or its process is killed."""
 
     async def test(made: list[Node]) -> None:
@@ -1217,7 +1214,7 @@ def test_a_large_copy_goes_on_where_it_was_interrupted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [20_000, MIB, MIB + 5])
-def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size: int) -> None:
+def test_complete_download_is_not_transferred_again(tmp_path: Path, size: int) -> None:
     """The process was killed just before the fsync, so finishing needs no source."""
 
     async def test(made: list[Node]) -> None:
@@ -1243,7 +1240,7 @@ def test_a_whole_copy_without_its_name_is_not_copied_again(tmp_path: Path, size:
     run(tmp_path, 2, test)
 
 
-def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
+def test_cancelled_batch_keeps_the_received_blobs(tmp_path: Path) -> None:
     """If the requesting leader dies, the next one needs to request only the remaining blobs."""
 
     async def test(made: list[Node]) -> None:
@@ -1273,7 +1270,7 @@ def test_what_came_of_a_cancelled_bundle_stays(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -> None:
+def test_corrupt_partial_download_is_pulled_again(tmp_path: Path) -> None:
     """P7: a partial download is not synced, so the whole blob is verified against the catalog."""
 
     async def test(made: list[Node]) -> None:
@@ -1291,7 +1288,7 @@ def test_a_begun_copy_that_a_power_loss_damaged_is_copied_anew(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("is_taken", [False, True], ids=["put aside", "being checked"])
-def test_a_copy_that_lacks_only_its_name_is_no_damage(tmp_path: Path, is_taken: bool) -> None:
+def test_unverified_download_is_not_reported_as_corruption(tmp_path: Path, is_taken: bool) -> None:
     """P7: after ``sos recover`` this may be the only replica, so a GET must get 503 and not 500."""
 
     async def test(made: list[Node]) -> None:
@@ -1318,15 +1315,15 @@ def test_a_copy_that_lacks_only_its_name_is_no_damage(tmp_path: Path, is_taken: 
     run(tmp_path, 2, test)
 
 
-def test_a_begun_copy_that_nobody_asks_for_goes(tmp_path: Path) -> None:
+def test_abandoned_partial_download_is_removed(tmp_path: Path) -> None:
     async def test(made: list[Node]) -> None:
         begun = made[0].path / BEGUN / blob(1).hex()
         begun.write_bytes(bytes(MIB))
-        assert await made[0].files.forget_begun() == 0
+        assert await made[0].files.remove_stale_partials() == 0
         assert await made[0].files.begun() == [blob(1)]
-        assert await made[0].files.forget_begun(but={blob(1)}) == 0
+        assert await made[0].files.remove_stale_partials(but={blob(1)}) == 0
         assert begun.exists()
-        assert await made[0].files.forget_begun() == 1
+        assert await made[0].files.remove_stale_partials() == 1
         assert not begun.exists()
 
     run(tmp_path, 1, test)
@@ -1345,7 +1342,7 @@ def _ends_after(blocks: int) -> Throttle:
     return take
 
 
-def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> None:
+def test_unlisted_replica_is_verified_before_it_counts(tmp_path: Path) -> None:
     """P7, P16: a rebuilt node keeps its blobs. A corrupt one is pulled again, a valid one is
     not.
     """
@@ -1370,7 +1367,7 @@ def test_a_copy_that_nobody_counts_is_read_before_it_counts(tmp_path: Path) -> N
     run(tmp_path, 2, test)
 
 
-def test_copies_at_one_time_come_from_all_holders(tmp_path: Path) -> None:
+def test_concurrent_pulls_use_all_holders(tmp_path: Path) -> None:
     """Pulls are spread whatever their ids, because each holder has its own rate limit."""
 
     async def test(made: list[Node]) -> None:
@@ -1482,7 +1479,7 @@ def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path
     run(tmp_path, 2, test)
 
 
-def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
+def test_blob_is_unrecoverable_only_if_every_member_lacks_it(tmp_path: Path) -> None:
     """An older release lacks the route, and a quarantined replica may have intact blocks."""
 
     async def test(made: list[Node]) -> None:
@@ -1504,7 +1501,7 @@ def test_a_blob_is_nowhere_only_if_every_member_says_so(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks(
+def test_lacking_query_times_out_on_a_stalled_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the leader's batch would time out, including blobs that healthy members have."""
@@ -1525,7 +1522,7 @@ def test_a_member_whose_disk_stands_still_is_not_waited_for_to_say_what_it_lacks
     run(tmp_path, 2, test)
 
 
-def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Path) -> None:
+def test_overlapping_batches_transfer_and_throttle_each_blob_once(tmp_path: Path) -> None:
     """A partitioned leader may still request the batch while its successor does."""
 
     async def test(made: list[Node]) -> None:
@@ -1553,7 +1550,7 @@ def test_what_is_under_way_in_a_bundle_comes_once_and_is_paced_once(tmp_path: Pa
     run(tmp_path, 2, test)
 
 
-def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
+def test_batch_of_empty_pieces_ends(tmp_path: Path) -> None:
     """Each piece resets the idle timeout, so a buggy holder could stall a resync forever."""
 
     async def for_ever(exchange: PeerExchange) -> None:
@@ -1575,7 +1572,7 @@ def test_a_bundle_of_empty_pieces_ends(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_holder_that_died_is_asked_for_no_further_bundle(tmp_path: Path) -> None:
+def test_dead_holder_gets_no_further_batch_requests(tmp_path: Path) -> None:
     """The sources for a thousand blobs are chosen up front."""
 
     async def test(made: list[Node]) -> None:
@@ -1593,7 +1590,7 @@ def test_a_holder_that_died_is_asked_for_no_further_bundle(tmp_path: Path) -> No
     run(tmp_path, 3, test)
 
 
-def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:
+def test_batch_of_many_pieces(tmp_path: Path) -> None:
     """Blobs of all sizes share pieces, and a corrupt one does not affect the others."""
 
     async def test(made: list[Node]) -> None:
@@ -1619,7 +1616,7 @@ def test_a_bundle_of_many_pieces(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [19_999, 20_001, 100_000])
-def test_a_blob_of_another_length_ends_its_bundle(tmp_path: Path, size: int) -> None:
+def test_blob_with_a_wrong_length_ends_its_batch(tmp_path: Path, size: int) -> None:
     """P7: the start of the next blob is then unknown, but the preceding blobs are kept."""
 
     async def test(made: list[Node]) -> None:
@@ -1636,7 +1633,7 @@ def test_a_blob_of_another_length_ends_its_bundle(tmp_path: Path, size: int) -> 
     run(tmp_path, 2, test)
 
 
-def test_bundles_go_round_a_holder_that_yields_to_its_clients(tmp_path: Path) -> None:
+def test_batches_avoid_a_slow_holder(tmp_path: Path) -> None:
     """Otherwise all batches would queue at the slow holder while the other one idles."""
 
     async def test(made: list[Node]) -> None:
@@ -1690,7 +1687,7 @@ def _leaves_cache(path: Path) -> bool:
 
 
 @pytest.mark.parametrize("size", [300_000, MIB])
-def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, size: int) -> None:
+def test_single_block_pull_is_throttled_and_uncached(tmp_path: Path, size: int) -> None:
     """A resync read is throttled and bypasses the page cache. A client's read does neither."""
 
     async def test(made: list[Node]) -> None:
@@ -1714,7 +1711,7 @@ def test_a_copy_of_one_block_spares_the_clients_of_its_holder(tmp_path: Path, si
 
 # The second file ends on a page boundary, and the third one byte later.
 @pytest.mark.parametrize("size", [20_000, 65_472, 65_473, RESYNC_BUNDLE_BLOB_BYTES])
-def test_a_bundle_leaves_the_page_cache_to_clients(tmp_path: Path, size: int) -> None:
+def test_batch_bypasses_the_page_cache(tmp_path: Path, size: int) -> None:
     """Both ends bypass the cache, and direct I/O reads the whole file wherever it ends."""
 
     async def test(made: list[Node]) -> None:
@@ -1755,7 +1752,7 @@ def test_clients_end_their_probes(tmp_path: Path) -> None:
     run(tmp_path, 1, test)
 
 
-def test_nobody_probes_a_node_that_was_removed(tmp_path: Path) -> None:
+def test_removed_node_is_not_probed(tmp_path: Path) -> None:
     """P18: a removed node never answers, and its replacement would log each probe as rejected."""
 
     async def test(made: list[Node]) -> None:

@@ -21,7 +21,7 @@ from sos.blob import block_fetch as fetch
 from sos.blob import slow_peers
 from sos.blob.fanout import Upload
 from sos.blob.memory_budget import UploadRoom
-from sos.blob.replica_stream import Lane, Piece
+from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc import server
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
@@ -29,7 +29,7 @@ from sos.blob.store.buffers import held_bytes
 from sos.blob.store.files import THREADS
 from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.model import BlobId
 from sos.service.parts import PartsStream, Segment, SourceStream
 from sos.service.server_side_copy import one_piece
 from tests.support.cluster.blob_nodes import (
@@ -48,7 +48,7 @@ from tests.support.cluster.blob_nodes import (
 def _stalled(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
     """Block every directory fsync on ``node``, and yield the blocked calls."""
     released, waiting = threading.Event(), list[str]()
-    disk = node.files._disk
+    disk = node.disk
     plain = disk.syncing_directory
 
     @contextmanager
@@ -75,9 +75,7 @@ def _opened() -> set[str]:
 
 
 @pytest.mark.parametrize("uploads", [4, 8])
-def test_a_member_that_stands_still_does_not_take_the_memory_of_all_uploads(
-    tmp_path: Path, uploads: int
-) -> None:
+def test_stalled_member_does_not_exhaust_upload_memory(tmp_path: Path, uploads: int) -> None:
     """No single write fills its window for that member, but together they exhaust the budget."""
 
     async def test(made: list[Node]) -> None:
@@ -133,7 +131,7 @@ def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
     run(tmp_path, 3, test)
 
 
-def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
+def test_slightly_slower_member_is_not_dropped() -> None:
     """Under full load the slowest member always fills the buffer, and each drop costs a resync."""
 
     class Paced(AbstractAsyncContextManager["Paced"]):
@@ -153,11 +151,13 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
 
     async def test() -> None:
         clock, turns = ManualClock(), asyncio.Semaphore(0)
-        watch = slow_peers.SlowPeers(clock, room_bytes=16 * MIB)
+        watch = slow_peers.SlowPeers(clock, buffer_bytes_max=16 * MIB)
         upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
-            upload.lanes.append(Lane(node_id(number), partial(Paced, its), upload.moved, clock))
-        slow, piece = upload.lanes[1], Piece(bytes(MIB), 0)
+            upload.streams.append(
+                ReplicaStream(node_id(number), partial(Paced, its), upload.moved, clock)
+            )
+        slow, piece = upload.streams[1], Piece(bytes(MIB), 0)
 
         async def one_second(*, pushed: int, taken: int) -> None:
             for _ in range(pushed):
@@ -167,7 +167,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
             await until(turns.locked)
             await asyncio.sleep(0)
             clock.advance(1.0)
-            watch.make_room()
+            watch.shed_load()
 
         with watch.watching(upload):
             await one_second(pushed=16, taken=0)
@@ -180,7 +180,7 @@ def test_a_member_that_is_only_a_little_slower_keeps_its_place() -> None:
     asyncio.run(test())
 
 
-def test_reads_from_other_members_take_no_room_of_uploads(tmp_path: Path) -> None:
+def test_reads_from_peers_do_not_use_upload_memory(tmp_path: Path) -> None:
     """A new node reads all blobs from peers, and Python may not collect those buffers for long."""
 
     async def test(made: list[Node]) -> None:
@@ -230,11 +230,11 @@ def test_parts_whose_client_waits_hold_nothing() -> None:
     asyncio.run(test())
 
 
-def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
+def test_backlogged_member_gets_no_replicas_until_it_catches_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No write waits for that member, so nothing else would bound its backlog."""
-    monkeypatch.setattr(slow_peers, "_BACKLOG_S", 0.0)
+    monkeypatch.setattr(slow_peers, "BACKLOG_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         with _stalled(made[2], monkeypatch):
@@ -249,15 +249,15 @@ def test_a_member_with_a_backlog_gets_no_more_until_it_has_worked_that_off(
     run(tmp_path, 3, test)
 
 
-def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_disk(
+def test_stalled_disk_rejects_replicas_before_memory_runs_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A memory shortage alone rejects no replica, and the node recovers by itself."""
-    monkeypatch.setattr(server, "_BEHIND_S", 0.0)
+    monkeypatch.setattr(server, "DISK_BEHIND_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         sender, node = made
-        node.server._held_bytes_max = -1
+        node.server.held_bytes_max = -1
 
         async def put(number: int) -> None:
             async with sender.peers.put(node.address, blob(number)) as stream:
@@ -275,28 +275,26 @@ def test_replicas_are_refused_before_they_take_all_memory_in_front_of_a_stalled_
     run(tmp_path, 2, test)
 
 
-def test_reads_of_a_node_without_the_blob_come_to_its_holder_by_turns(
+def test_concurrent_reads_from_one_holder_are_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A holder buffers blocks for each response, so hundreds at once could exhaust its memory."""
-    monkeypatch.setattr(fetch, "_TURN_S_MAX", 60.0)
+    monkeypatch.setattr(fetch, "PEER_SLOT_S_MAX", 60.0)
 
     async def test(made: list[Node]) -> None:
         reader, holder = made
         data = body(300_000)
         stored = await holder.put(blob(0), data)
-        connected: list[NodeId] = []  # Each response in flight has its own connection.
-        holder.server._admit = connected.append
 
         read = await asyncio.gather(*(reader.read(stored, [holder]) for _ in range(60)))
 
         assert read == [data] * 60
-        assert len(connected) < 30
+        assert len(holder.connected) < 30  # Each response in flight has its own connection.
 
     run(tmp_path, 2, test)
 
 
-def test_reads_that_a_holder_leaves_waiting_hold_up_no_other(
+def test_stalled_reads_do_not_block_other_reads_from_a_holder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise stalled reads would hold their slots until they time out, eight at a time."""
@@ -304,29 +302,27 @@ def test_reads_that_a_holder_leaves_waiting_hold_up_no_other(
     async def test(made: list[Node]) -> None:
         reader, holder = made
         stuck, sound = [await holder.put(blob(n), body(300_000)) for n in range(2)]
-        send, goes_on = holder.server._send_blob, asyncio.Event()
+        open_file, resume = holder.files.open, asyncio.Event()
 
-        async def stalling(exchange: PeerExchange, blob_id: BlobId) -> None:
+        async def stalling(blob_id: BlobId, **options: Any) -> Any:
             if blob_id == stuck.blob_id:
-                await goes_on.wait()
-            await send(exchange, blob_id)
+                await resume.wait()
+            return await open_file(blob_id, **options)
 
-        monkeypatch.setattr(holder.server, "_send_blob", stalling)
+        monkeypatch.setattr(holder.files, "open", stalling)
         waiting = [asyncio.ensure_future(reader.read(stuck, [holder])) for _ in range(8)]
         await asyncio.sleep(0)
 
         assert await reader.read(sound, [holder]) == body(300_000)
 
-        goes_on.set()
+        resume.set()
         assert await asyncio.gather(*waiting) == [body(300_000)] * 8
 
     run(tmp_path, 2, test)
 
 
-def test_reads_go_round_a_disk_that_is_behind(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(fetch, "_STALLED_S", 0.0)
+def test_reads_avoid_a_stalled_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetch, "DISK_STALLED_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         written = await made[0].write(blob(0), body(100_000), made)
@@ -372,7 +368,7 @@ def test_a_cancelled_open_keeps_no_descriptor(
     async def test(made: list[Node]) -> None:
         (node,) = made
         await node.put(blob(1), body(2 * MIB))
-        name, disk = str(node.file(blob(1))), node.files._disk
+        name, disk = str(node.file(blob(1))), node.disk
         plain, released = disk.open, threading.Event()
 
         def slow_open(path: str) -> object:
@@ -393,11 +389,9 @@ def test_a_cancelled_open_keeps_no_descriptor(
     run(tmp_path, 1, test)
 
 
-def test_a_connection_that_asks_for_nothing_is_closed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_idle_connection_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P18: a member that lost power closes nothing, and the port has a connection limit."""
-    monkeypatch.setattr(server, "_SILENT_S_MAX", 0.2)
+    monkeypatch.setattr(server, "IDLE_S_MAX", 0.2)
 
     async def test(made: list[Node]) -> None:
         before = _opened()

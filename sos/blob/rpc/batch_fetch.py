@@ -26,7 +26,7 @@ from sos.base.limits import (
 )
 from sos.base.telemetry import log
 from sos.blob.rate_limit import Throttle, unthrottled
-from sos.blob.replica_pull import least_busy
+from sos.blob.replica_pull import least_busy_first
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.connection import deadline
 from sos.blob.rpc.exchange import PeerExchange
@@ -75,7 +75,7 @@ class BundleServer:
         received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
         if received is None:
             return
-        lacking = b"".join(await self._files.without_trace(split_ids(received)))
+        lacking = b"".join(await self._files.absent_everywhere(split_ids(received)))
         await exchange.answer_body(one_piece(lacking))
 
     async def _bundle(self, server: PeerServer, exchange: PeerExchange) -> None:
@@ -88,7 +88,7 @@ class BundleServer:
         for blob_id in asked:
             # The caller may try another holder next, so a bad replica must be detected here.
             if blob_id not in given:
-                await server.look_at(blob_id)
+                await server.check_replica(blob_id)
         async with aclosing(self._pieces(found)) as pieces:
             await exchange.answer_body(pieces)
 
@@ -147,7 +147,7 @@ class BundleReader:
 
         The result is empty if one of those members fails to respond.
         """
-        left = frozenset(await self._files.without_trace(blob_ids))
+        left = frozenset(await self._files.absent_everywhere(blob_ids))
         for member in members:
             if left and member.node != self._self_id and not self._peers.is_down(member):
                 try:
@@ -170,7 +170,7 @@ class BundleReader:
             async for piece, _ in body:
                 received += piece
                 if not piece or len(received) > len(question):
-                    raise Corruption("not a list of blobs that were asked for")
+                    raise Corruption("invalid response: not a subset of the requested ids")
             return frozenset(split_ids(received))
 
     async def pull(
@@ -188,8 +188,8 @@ class BundleReader:
         Raises: FatalStop.
         """
         blob_ids = [one.blob_id for one in wanted]
-        async with self._files.copying(blob_ids):
-            new = set(await self._files.not_begun(blob_ids))
+        async with self._files.lock_blobs(blob_ids):
+            new = set(await self._files.absent_without_partial(blob_ids))
             by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
             if not by_id:
                 return frozenset()
@@ -201,7 +201,7 @@ class BundleReader:
         self, sources: Sequence[PeerAddress], by_id: dict[BlobId, WantedBlob]
     ) -> frozenset[BlobId]:
         received: list[SmallBlob] = []
-        source = least_busy(sources, self._asked, next(iter(by_id)))[0]
+        source = least_busy_first(sources, self._asked, next(iter(by_id)))[0]
         self._asked[source.node] += 1
         try:
             await self._receive(source, by_id, received)
@@ -233,7 +233,7 @@ class BundleReader:
         ):
             async for piece, _ in body:
                 for blob in _blobs_of(piece, wanted):
-                    received.append(blob)  # noqa: PERF402 - those before a bad one stay
+                    received.append(blob)  # noqa: PERF402 - keep the blobs before a corrupt one
 
 
 def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[SmallBlob]:
@@ -242,14 +242,14 @@ def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[S
     Raises: Corruption.
     """
     if not piece:  # A peer could send empty pieces forever.
-        raise Corruption("a piece without a blob")
+        raise Corruption("invalid batch: empty piece")
     while piece:
         blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
         one = wanted.pop(blob_id, None)
         if one is None:
-            raise Corruption(f"blob {blob_id.hex()} was not asked for")
+            raise Corruption(f"blob {blob_id.hex()} was not requested")
         data, piece = piece[: one.size_bytes], piece[one.size_bytes :]
         crc = crc64nvme(data)
         if (len(data), crc.to_bytes(8, "big")) != (one.size_bytes, one.crc64):
-            raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
+            raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
         yield SmallBlob(blob_id=blob_id, data=data, crc=crc)

@@ -45,12 +45,12 @@ class IncomingBody:
                 case Frame.END:
                     end = decode_end(self._connection.open_seal(kind, payload))
                     if end != (size_bytes, crc64):
-                        raise WireError("the body is not the one that was sent")
+                        raise WireError("body length or checksum mismatch")
                     self.is_complete = True
                 case Frame.ABORT if self._voidable:
                     self.is_complete = True
                     why = bytes(payload[:_WHY_BYTES_MAX]).decode("ascii", "replace")
-                    raise Damaged(f"the peer broke off its answer: {why}")
+                    raise Damaged(f"the peer aborted its response: {why}")
                 case _:
                     raise WireError(f"unexpected frame {kind.name}")
 

@@ -247,7 +247,7 @@ class PeerClient:
         async with self._lease(peer, head, PEER_DEAD_S) as (connection, answer):
             if answer.status is not Status.ACCEPTED:
                 _raise_for(answer)
-                raise WireError("an answer without the body")
+                raise WireError("response before the request body was sent")
             stream = PutStream(connection, blob_id)
             yield stream
             if not stream.is_ended:

@@ -37,15 +37,15 @@ _CORE_HELLO: Final = b"SOSN"  # The first bytes from a core that dialed this por
 # the wrong port. Other unauthenticated clients get no reply.
 _WRONG_PORT: Final = b"this is the blob port of sos; the node port is the one below"
 # The receive buffer before authentication.
-_STRANGER_BUFFER_BYTES: Final = FRAME_HEAD.size + HEAD_BYTES_MAX
+_HANDSHAKE_BUFFER_BYTES: Final = FRAME_HEAD.size + HEAD_BYTES_MAX
 # An unauthenticated peer needs only two frames, HELLO and PROOF. Without this limit, parsing a
 # flood of empty frames would cost a second per MiB.
-_UNREAD_OF_STRANGER_MAX: Final = 2
+_HANDSHAKE_FRAMES_MAX: Final = 2
 _BUFFER_BYTES: Final = 32 * KIB
 _RECEIVED_BYTES_MAX: Final = 2 * MIB  # Reading pauses above this, and TCP slows the sender.
 _SENDING_BYTES_MAX: Final = 1 * MIB
 _MOVING_BYTES_MIN: Final = 32 * KIB  # A body that advances by less than this counts as stalled.
-_LOOK_S: Final = 1.0
+_POLL_S: Final = 1.0
 if sys.platform == "darwin":  # The command line imports this module on macOS.
     _TCP_KEEPIDLE: Final = socket.TCP_KEEPALIVE
 else:
@@ -79,7 +79,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._closed_early = False  # Closed before the transport existed.
         self._trusted = False
-        self._buffer = memoryview(bytearray(_STRANGER_BUFFER_BYTES))
+        self._buffer = memoryview(bytearray(_HANDSHAKE_BUFFER_BYTES))
         self._buffered = 0
         self._kind = 0  # The type of the frame whose payload is being received.
         self._payload: memoryview | None = None
@@ -131,14 +131,14 @@ class Connection(asyncio.BufferedProtocol):
             return
         self._buffered += count
         try:
-            self._cut_frames()
+            self._parse_frames()
         except WireError as error:
             if not self._trusted and bytes(self._buffer[: len(_CORE_HELLO)]) == _CORE_HELLO:
                 self.write_frame(Frame.REFUSED, _WRONG_PORT)
             self._fail(error)
             self.close()
 
-    def _cut_frames(self) -> None:
+    def _parse_frames(self) -> None:
         """Parse the frames in the receive buffer. A long frame continues in a buffer of its own."""
         position, stop = 0, self._buffered
         while stop - position >= FRAME_HEAD.size:
@@ -171,8 +171,8 @@ class Connection(asyncio.BufferedProtocol):
             raise WireError("not a frame of the blob protocol")
         if not self._trusted and kind > Frame.REFUSED:
             raise WireError("a request before the handshake")
-        if not self._trusted and len(self._received) >= _UNREAD_OF_STRANGER_MAX:
-            raise WireError("frames out of turn")
+        if not self._trusted and len(self._received) >= _HANDSHAKE_FRAMES_MAX:
+            raise WireError("too many frames during the handshake")
 
     def _take(self, kind: int, payload: memoryview) -> None:
         self._received.append((kind, payload))
@@ -345,9 +345,9 @@ async def _while_moving(
     mark, idle_s = position(), 0.0
     while idle_s < PEER_BODY_IDLE_S_MAX:
         with suppress(TimeoutError):
-            async with asyncio.timeout(_LOOK_S):
+            async with asyncio.timeout(_POLL_S):
                 return await wait()
-        idle_s += _LOOK_S
+        idle_s += _POLL_S
         if abs(position() - mark) >= _MOVING_BYTES_MIN:
             mark, idle_s = position(), 0.0
     raise PeerUnreachable("no answer in time")

@@ -139,7 +139,8 @@ def decode_hello(payload: bytes) -> Hello:
             lowest = more[0] if more and isinstance(more[0], int) else highest
             if min(highest, VERSION) < max(lowest, VERSION_LOWEST):
                 raise NoCommonVersion(
-                    f"blob protocol versions {lowest} to {highest} over there, {VERSION_LOWEST} to {VERSION} here"
+                    f"blob protocol versions {lowest} to {highest} over there, "
+                    f"{VERSION_LOWEST} to {VERSION} here"
                 )
             if len(nonce) != NONCE_BYTES or len(cluster_id) != CLUSTER_ID_BYTES:
                 raise WireError("malformed hello")

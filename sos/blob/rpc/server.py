@@ -38,7 +38,7 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
 from sos.blob.rpc.messages import Frame, Status, WireError, decode_request
 from sos.blob.store.buffers import held_bytes
-from sos.blob.store.corrupt_replicas import BadCopies
+from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
@@ -47,13 +47,14 @@ from sos.net.connection_limits import giving_way, places
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
 
 CONNECTIONS_MAX: Final = 1024
-STRANGERS_MAX: Final = 512  # Connections still in the handshake. Each holds at most 8 KiB.
-_STRANGERS_SHARE: Final = 4  # They may use at most a quarter of the file descriptors.
+UNAUTHENTICATED_MAX: Final = 512  # Connections still in the handshake. Each holds at most 8 KiB.
+_UNAUTHENTICATED_SHARE: Final = 4  # They may use at most a quarter of the file descriptors.
 INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # A page fits in one DATA frame.
 # The idle timeout between requests. A member that lost power never closes its connections, and a
 # live member simply reconnects.
-_SILENT_S_MAX: Final = 300.0
-_BEHIND_S: Final = 1.0
+IDLE_S_MAX: Final = 300.0
+# While memory is short, replicas are rejected once the disk has stalled for this long.
+DISK_BEHIND_S: Final = 1.0
 
 
 Handler = Callable[[PeerExchange], Awaitable[None]]
@@ -85,19 +86,19 @@ class PeerServer:
         - ``held_bytes_max`` limits all buffered bodies in this process. Above it, replicas are
           rejected while the disk is behind.
         """
-        self._held_bytes_max = held_bytes_max
+        self.held_bytes_max = held_bytes_max
         self._throttle = throttle
         self._files = files
         self._identity = identity
         self._is_named = is_named
         self._on_lost = on_lost
-        self._bad_copies = BadCopies(files, on_lost)
+        self._corrupt_replicas = CorruptReplicaHandler(files, on_lost)
         self._admit = admit
         self._ids = ids or SystemIds()
         self._seldom = Seldom(clock or SystemClock())
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers: dict[Connection, None] = {}  # Oldest first.
+        self._unauthenticated: dict[Connection, None] = {}  # Oldest first.
         self._routes: list[tuple[str, str, Handler]] = []
         self.add_route("PUT", "/blob/", self._put)
         self.add_route("GET", "/blob/", self._get)
@@ -113,7 +114,7 @@ class PeerServer:
         self._routes.append((method, prefix, handler))
         self._routes.sort(key=lambda route: -len(route[1]))
 
-    async def look_at(self, blob_id: BlobId) -> None:
+    async def check_replica(self, blob_id: BlobId) -> None:
         """Check a small replica that a batch could not include, and report it if missing or
         corrupt.
 
@@ -125,7 +126,7 @@ class PeerServer:
             if self._is_named(blob_id):
                 self._on_lost(blob_id)
         except Corruption:
-            self._bad_copies.report(blob_id)
+            self._corrupt_replicas.report(blob_id)
         except Unavailable:
             return  # This error says nothing about the replica's contents.
 
@@ -140,7 +141,7 @@ class PeerServer:
         """Stop listening and cancel all requests. Incomplete bodies are discarded."""
         if self._server is not None:
             self._server.close()
-        await self._bad_copies.close()
+        await self._corrupt_replicas.close()
         tasks = tuple(self._tasks)
         for task in tasks:
             task.cancel()
@@ -168,7 +169,7 @@ class PeerServer:
             reason_is_sent = True
         except (PeerUnreachable, FatalStop):
             pass  # The peer disconnected, or this process is about to exit.
-        except Exception:  # noqa: BLE001 - a worker loop: one connection's bug must not end the port
+        except Exception:  # noqa: BLE001 - one connection's bug must not stop the server
             log.error("blob.peer.bug", exc_info=True)
         finally:
             if reason_is_sent:
@@ -177,21 +178,21 @@ class PeerServer:
                 connection.abort()
 
     async def _handshake(self, connection: Connection) -> NodeId | None:
-        if len(self._tasks) - len(self._strangers) > CONNECTIONS_MAX:
+        if len(self._tasks) - len(self._unauthenticated) > CONNECTIONS_MAX:
             return None
-        most = places(STRANGERS_MAX, share=_STRANGERS_SHARE) - 1
-        for stranger in giving_way(self._strangers, attrgetter("remote"), most=most):
-            del self._strangers[stranger]
-            stranger.abort()
-        self._strangers[connection] = None
+        most = places(UNAUTHENTICATED_MAX, share=_UNAUTHENTICATED_SHARE) - 1
+        for evicted in giving_way(self._unauthenticated, attrgetter("remote"), most=most):
+            del self._unauthenticated[evicted]
+            evicted.abort()
+        self._unauthenticated[connection] = None
         try:
             async with deadline(PEER_DEAD_S):
                 return await receive(connection, self._identity, self._admit, self._ids)
         finally:
-            self._strangers.pop(connection, None)
+            self._unauthenticated.pop(connection, None)
 
     async def _exchange(self, connection: Connection, sender: NodeId) -> None:
-        async with deadline(_SILENT_S_MAX):
+        async with deadline(IDLE_S_MAX):
             _, content = await connection.read_sealed(Frame.REQUEST)
         head = decode_request(content)
         exchange = PeerExchange(connection, head, sender)
@@ -211,7 +212,7 @@ class PeerServer:
             await _answer_if_open(exchange, Status.UNAVAILABLE, str(error))
         await exchange.drain_body()
         if exchange.body_left:
-            raise WireError("too much body after the answer")
+            raise WireError("request body continues too long after the response")
 
     def _handler(self, exchange: PeerExchange) -> Handler | None:
         for method, prefix, handler in self._routes:
@@ -228,8 +229,8 @@ class PeerServer:
         if blob_id is None:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
             return
-        if self._files.is_behind(_BEHIND_S) and held_bytes() > self._held_bytes_max:
-            raise Unavailable("its disk is behind, and no memory is left to wait in")
+        if self._files.is_behind(DISK_BEHIND_S) and held_bytes() > self.held_bytes_max:
+            raise Unavailable("the disk is behind and upload memory is exhausted")
         exchange.accept()
         async with self._files.create(blob_id) as sink:
             async for data, crc in exchange.body():
@@ -252,7 +253,7 @@ class PeerServer:
             if "any" not in exchange.query and self._is_named(blob_id):
                 self._on_lost(blob_id)
         except Corruption:
-            self._bad_copies.report(blob_id)
+            self._corrupt_replicas.report(blob_id)
             raise
 
     async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
@@ -289,7 +290,7 @@ class PeerServer:
         try:
             crc64 = bytes.fromhex(any_of)
         except ValueError as error:
-            raise FileNotFoundError("no checksum, no copy") from error
+            raise FileNotFoundError("malformed checksum in query") from error
         return await self._files.open_any(blob_id, crc64=crc64, index=max(start, 0) // BLOCK_BYTES)
 
     async def _delete(self, exchange: PeerExchange) -> None:
@@ -297,11 +298,11 @@ class PeerServer:
         if blob_id is None:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
         elif self._is_named(blob_id):
-            await exchange.answer(Status.REFUSED, "the catalog names this blob")
+            await exchange.answer(Status.REFUSED, "the catalog references this blob")
         elif await self._files.drop(blob_id):
             await exchange.answer(Status.OK)
         else:
-            await exchange.answer(Status.REFUSED, "a reader pins this blob")
+            await exchange.answer(Status.REFUSED, "the blob is pinned by a reader")
 
     async def _inventory(self, exchange: PeerExchange) -> None:
         after = _blob_id(exchange.query.get("after", ""))

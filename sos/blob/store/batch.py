@@ -12,10 +12,10 @@ from dataclasses import dataclass
 
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
-from sos.blob.store.background_priority import BulkJob
+from sos.blob.store.background_priority import BackgroundJob
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
 from sos.blob.store.layout import blob_directory, blob_path
-from sos.blob.store.partial import copy_name
+from sos.blob.store.partial import download_name
 from sos.blob.store.reader import read_pooled
 from sos.blob.store.writer import Spool, write_error
 from sos.catalog.schema.model import BlobId
@@ -31,7 +31,7 @@ class SmallBlob:
     crc: int
 
 
-def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
+def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
     """Store all of ``blobs`` durably.
 
     Each blob follows the order of ``BlobSink.commit``: write, fsync the file, rename, fsync the
@@ -41,11 +41,11 @@ def store_together(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
 
     Raises: DiskFull, FatalStop, Unavailable.
     """
-    with BulkJob() as job:
+    with BackgroundJob() as job:
         _store(spool, blobs, job)
 
 
-def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
+def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BackgroundJob) -> None:
     disk = spool.disk
     written: list[tuple[BlobId, str, File]] = []
     moved = 0
@@ -53,17 +53,17 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
         spool.check_space(None)
         name = spool.new_name()
         for blob, tail in zip(blobs, [_tail(blob) for blob in blobs], strict=True):
-            path = f"{spool.temporary_directory}/{copy_name(name, blob.blob_id)}"
+            path = f"{spool.temporary_directory}/{download_name(name, blob.blob_id)}"
             file = disk.create(path)
             written.append((blob.blob_id, path, file))
             file.pwrite(blob.data, 0)
             file.pwrite(tail, len(blob.data))
-            job.give_way()
+            job.yield_cpu()
         for _, _, file in written:
             # This starts writeback. Without it, each fsync allocates blocks for one file and
             # commits the file system's journal, which triples the time per blob on a busy disk.
             file.drop_cache()
-            job.give_way()
+            job.yield_cpu()
         for _, _, file in written:
             file.fsync()
             # The next batch reuses these pages; fresh pages cost more than the write.
@@ -77,7 +77,7 @@ def _store(spool: Spool, blobs: Sequence[SmallBlob], job: BulkJob) -> None:
             for blob_id, path, _ in written:
                 disk.rename(path, blob_path(spool.directory, blob_id))
                 moved += 1
-                job.give_way()
+                job.yield_cpu()
             hit("resync.bundle.renamed")
     except OSError as error:
         raise write_error(error, spool.temporary_directory) from error
@@ -94,15 +94,15 @@ def _tail(blob: SmallBlob) -> bytes:
     return encode_tail(blob.blob_id, checksums)
 
 
-def read_together(
+def read_batch(
     disk: Disk, directory: str, blob_ids: Sequence[BlobId], *, bytes_max: int
 ) -> list[SmallBlob]:
     """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
     contents: list[tuple[BlobId, memoryview]] = []
     found = []
-    with BulkJob() as job:
+    with BackgroundJob() as job:
         for blob_id in blob_ids:
-            job.give_way()
+            job.yield_cpu()
             # The caller diagnoses each omitted blob separately.
             with suppress(OSError), closing(disk.open(blob_path(directory, blob_id))) as file:
                 if (count := file.size()) <= file_bytes(bytes_max):

@@ -11,7 +11,7 @@ from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId
 
 
-class BadCopies:
+class CorruptReplicaHandler:
     """Runs one quarantine task per blob, and calls ``on_lost`` once the replica has been moved."""
 
     def __init__(self, files: BlobFiles, on_lost: Callable[[BlobId], None]) -> None:

@@ -57,7 +57,7 @@ class DiskThreads:
         self._pool.shutdown(wait=True, cancel_futures=True)
 
 
-async def to_its_end(work: Awaitable[_T]) -> _T:
+async def await_uncancelled(work: Awaitable[_T]) -> _T:
     """Await a thread job. If cancelled, wait for the job to finish before re-raising."""
     job = asyncio.ensure_future(work)
     try:

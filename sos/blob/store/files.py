@@ -19,8 +19,8 @@ from sos.base.errors import Corruption, DiskFull, FatalStop, StartRefused, Unava
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.blob.rpc.pins import Pins
-from sos.blob.store.batch import SmallBlob, read_together, store_together
-from sos.blob.store.disk_threads import DiskThreads, to_its_end
+from sos.blob.store.batch import SmallBlob, read_batch, store_batch
+from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
 from sos.blob.store.layout import (
     FAN_OUT,
     TEMPORARY,
@@ -29,8 +29,8 @@ from sos.blob.store.layout import (
     blob_path,
     prepare_directories,
 )
-from sos.blob.store.partial import BegunCopies
-from sos.blob.store.quarantine import BadCopy, Quarantine
+from sos.blob.store.partial import PartialDownloads
+from sos.blob.store.quarantine import Quarantine, QuarantinedFile
 from sos.blob.store.reader import BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
@@ -79,9 +79,9 @@ class BlobFiles:
         self._scanning = DiskThreads(count=1, name="blob-scan", on_fatal=on_fatal)
         # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = DiskThreads(count=BULK_THREADS, name="blob-bulk", on_fatal=on_fatal)
-        self._bad = Quarantine(self._disk, directory)
+        self._quarantine_directory = Quarantine(self._disk, directory)
         self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
-        self._begun = BegunCopies(self._disk, directory, has_room=self.has_room)
+        self._partials = PartialDownloads(self._disk, directory, has_room=self.has_room)
         self._token = self._new_name()
         try:
             self._lock = self._claim_temporary_directory()
@@ -95,7 +95,7 @@ class BlobFiles:
             threads=self._threads,
             new_name=self._new_name,
             check_space=self._check_space,
-            begun=self._begun,
+            begun=self._partials,
         )
         self._scanned: list[_SortedIds] | None = None  # One entry per directory.
         # For each directory, a hash of the ids that a scan has made durable.
@@ -151,7 +151,7 @@ class BlobFiles:
 
         Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
         """
-        opened = await _handed_over(
+        opened = await _await_opened(
             self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
         )
         file = BlobFile(opened, self._threads, blob_id)
@@ -159,7 +159,7 @@ class BlobFiles:
         wrong_crc = crc64 is not None and file.crc64 != crc64
         if wrong_size or wrong_crc:
             file.close()
-            raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
+            raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
         return file
 
     def _open(
@@ -174,11 +174,11 @@ class BlobFiles:
         ``crc64`` is the catalog's checksum of the whole blob. Raises: FileNotFoundError,
         Unavailable (the file cannot be read now).
         """
-        opened = await _handed_over(self._threads.submit(self._open_any, blob_id, crc64, index))
+        opened = await _await_opened(self._threads.submit(self._open_any, blob_id, crc64, index))
         return BlobFile(opened, self._threads, blob_id)
 
     def _open_any(self, blob_id: BlobId, crc64: bytes, index: int) -> OpenedFile:
-        for path in (blob_path(self._directory, blob_id), *self._bad.of(blob_id)):
+        for path in (blob_path(self._directory, blob_id), *self._quarantine_directory.of(blob_id)):
             with suppress(FileNotFoundError, Corruption), ExitStack() as stack:
                 opened = OpenedFile(self._disk, path, blob_id)
                 stack.callback(opened.close)
@@ -187,7 +187,9 @@ class BlobFiles:
                     opened.read_block(index)
                     stack.pop_all()
                     return opened
-        raise FileNotFoundError(f"blob {blob_id.hex()}: no sound block {index} here")
+        raise FileNotFoundError(
+            f"blob {blob_id.hex()}: no local replica has an intact block {index}"
+        )
 
     async def exists(self, blob_id: BlobId) -> bool:
         """Return whether the blob's file durably exists, without verifying it.
@@ -211,45 +213,47 @@ class BlobFiles:
     def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
 
-    async def not_begun(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+    async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Return the blobs that have neither a file nor a partial download."""
         return await self._threads.submit(
-            lambda: [b for b in self._absent(blob_ids) if not self._begun.has(b)]
+            lambda: [b for b in self._absent(blob_ids) if not self._partials.has(b)]
         )
 
-    async def lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
+    async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
         """Return whether a download seems complete but resync has not verified it yet.
 
         Raises: Unavailable.
         """
-        return await self._threads.submit(self._lacks_only_name, blob_id, size_bytes)
+        return await self._threads.submit(self._has_complete_download, blob_id, size_bytes)
 
-    def _lacks_only_name(self, blob_id: BlobId, size_bytes: int) -> bool:
+    def _has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
         try:
-            return self._begun.has_all(blob_id, size_bytes)
+            return self._partials.has_all(blob_id, size_bytes)
         except OSError as error:
             if shortage := shortage_of(error):
                 raise shortage from error
             return False  # Nothing depends on partial downloads.
 
-    async def without_trace(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+    async def absent_everywhere(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Return the blobs that have no file, no partial download and no quarantined replica.
 
         The quarantine is checked last, because a file may move there meanwhile.
         """
-        absent = await self.not_begun(blob_ids)
-        return await self._threads.submit(lambda: [b for b in absent if not any(self._bad.of(b))])
+        absent = await self.absent_without_partial(blob_ids)
+        return await self._threads.submit(
+            lambda: [b for b in absent if not any(self._quarantine_directory.of(b))]
+        )
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
         """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
         return await self._bulk.submit(
-            read_together, self._disk, self._directory, blob_ids, bytes_max=bytes_max
+            read_batch, self._disk, self._directory, blob_ids, bytes_max=bytes_max
         )
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
         """Store all of ``blobs`` durably. Raises: DiskFull, FatalStop, Unavailable."""
         # Finish even if cancelled, so that no later pull sees half-written files.
-        await to_its_end(self._bulk.submit(store_together, self._spool, blobs))
+        await await_uncancelled(self._bulk.submit(store_batch, self._spool, blobs))
 
     def _verify(self, blob_id: BlobId) -> StoredBlob:
         """Re-read and verify the whole replica from the disk, bypassing cached pages.
@@ -267,7 +271,7 @@ class BlobFiles:
             crc64=opened.layout.crc64.to_bytes(8, "big"),
         )
 
-    def copying(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
+    def lock_blobs(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
         """Lock blobs against other pulls on this node.
 
         After a leader change, two pulls may request the same blob. The second one resumes the first
@@ -286,8 +290,10 @@ class BlobFiles:
         Raises: Unavailable if the file cannot be read now; it then stays in place.
         """
         # Without the lock, a slow check of the corrupt file could move its valid replacement.
-        async with self.copying((blob_id,)):
-            return await to_its_end(self._slow.submit(self._quarantine, blob_id, size_bytes, crc64))
+        async with self.lock_blobs((blob_id,)):
+            return await await_uncancelled(
+                self._slow.submit(self._quarantine, blob_id, size_bytes, crc64)
+            )
 
     def _quarantine(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> bool:
         try:
@@ -303,7 +309,7 @@ class BlobFiles:
         ):
             return False
         try:
-            self._bad.take(blob_id)
+            self._quarantine_directory.take(blob_id)
         except FileNotFoundError:
             return False
         except OSError as error:
@@ -312,20 +318,20 @@ class BlobFiles:
         self._sync_names(blob_directory(self._directory, blob_id))
         return True
 
-    async def bad_copies(self) -> list[BadCopy]:
+    async def quarantined(self) -> list[QuarantinedFile]:
         """List all quarantined files."""
-        return await self._slow.submit(self._bad.copies)
+        return await self._slow.submit(self._quarantine_directory.copies)
 
     async def renumber_bad(self) -> None:
         """Renumber the files that an older release quarantined. Runs when the node starts."""
-        await self._slow.submit(self._bad.renumber)
+        await self._slow.submit(self._quarantine_directory.renumber)
 
-    async def remove_bad(self, copies: Sequence[BadCopy]) -> None:
-        """Delete quarantined files, given in the order of ``bad_copies``.
+    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
+        """Delete quarantined files, given in the order of ``quarantined``.
 
         Raises: OSError, Unavailable.
         """
-        await self._slow.submit(self._bad.remove, copies)
+        await self._slow.submit(self._quarantine_directory.remove, copies)
 
     async def drop(self, blob_id: BlobId) -> bool:
         """Unlink an unreferenced blob. Return False if it is pinned, and True if it is gone."""
@@ -446,21 +452,21 @@ class BlobFiles:
     def _remove_temporary_directory(self, path: str, lock: Lock) -> int:
         names = self._disk.listing(path)
         for name in names:
-            if not self._begun.put_aside(f"{path}/{name}"):
+            if not self._partials.keep(f"{path}/{name}"):
                 self._disk.unlink(f"{path}/{name}")
         self._disk.rmdir(path)
         self._unlink_if_there(path + ".lock")
         lock.close()
         return len(names)
 
-    async def keep_discarding(self) -> None:
+    async def retry_unlinks_forever(self) -> None:
         """Retry failed unlinks forever. Only the owning process may touch its temporary files."""
         while True:
             await asyncio.sleep(_DISCARD_S)
             with suppress(MemoryError, Unavailable):  # No thread is available now.
-                await self.discard_again()
+                await self.retry_unlinks()
 
-    async def discard_again(self) -> None:
+    async def retry_unlinks(self) -> None:
         """Retry unlinking each temporary file that could not be removed."""
         spool = self._spool
         for _ in range(len(spool.undiscarded)):
@@ -469,13 +475,13 @@ class BlobFiles:
 
     async def begun(self) -> list[BlobId]:
         """List the blobs that have a partial download."""
-        return await self._slow.submit(self._begun.blob_ids)
+        return await self._slow.submit(self._partials.blob_ids)
 
-    async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
+    async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
         """Delete partial downloads that are unchanged since the last call, and return their
         number.
         """
-        return await self._slow.submit(self._begun.forget_old, but)
+        return await self._slow.submit(self._partials.remove_stale, but)
 
     def _sync_names(self, directory: str) -> None:
         """Fsync ``directory``.
@@ -510,7 +516,7 @@ class BlobFiles:
         )
 
     def _is_repairable(self, blob_id: BlobId, size_bytes: int) -> bool:
-        if not any(self._bad.of(blob_id)):
+        if not any(self._quarantine_directory.of(blob_id)):
             return False
         return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
 
@@ -533,7 +539,7 @@ class BlobFiles:
             self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
 
 
-async def _handed_over(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
+async def _await_opened(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
     """Await ``opening``. If the caller is cancelled, close the file once the thread opens it."""
     try:
         return await asyncio.shield(opening)

@@ -15,16 +15,16 @@ from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk
 
 
-class DamagedCopy(Corruption):
+class CorruptPartialDownload(Corruption):
     """A partial download was corrupt and has been discarded. The pull must start over."""
 
 
-def copy_name(new_name: str, blob_id: BlobId) -> str:
+def download_name(new_name: str, blob_id: BlobId) -> str:
     """Return the temporary name of a download. It includes the blob id, for crash recovery."""
     return f"{new_name}.{blob_id.hex()}"
 
 
-class BegunCopies:
+class PartialDownloads:
     """The directory of partial downloads, which all gateways of a node share."""
 
     def __init__(self, disk: Disk, directory: str, *, has_room: Callable[[], bool]) -> None:
@@ -34,7 +34,7 @@ class BegunCopies:
         self._has_room = has_room
         self._seen: frozenset[tuple[str, int]] = frozenset()
 
-    def put_aside(self, path: str) -> bool:
+    def keep(self, path: str) -> bool:
         """Move the temporary file ``path`` here if it is a useful partial download.
 
         Otherwise return False and leave the file for the caller to remove. Raises: OSError.
@@ -61,7 +61,7 @@ class BegunCopies:
         """
         if self._size(self._path(blob_id.hex())) >= size_bytes:
             return True
-        root, ending = f"{self._directory}/{TEMPORARY}", copy_name("", blob_id)
+        root, ending = f"{self._directory}/{TEMPORARY}", download_name("", blob_id)
         for token in self._disk.listing(root):
             # The entry is a lock file, or its process has exited.
             with suppress(FileNotFoundError, NotADirectoryError):
@@ -79,7 +79,7 @@ class BegunCopies:
         found = map(blob_id_of_name, self._disk.listing(f"{self._directory}/{BEGUN}"))
         return [blob_id for blob_id in found if blob_id is not None]
 
-    def forget_old(self, but: Collection[BlobId]) -> int:
+    def remove_stale(self, but: Collection[BlobId]) -> int:
         """Delete the files that are unchanged since the last call, and return their number."""
         names = self._disk.listing(f"{self._directory}/{BEGUN}")
         found = frozenset((name, self._size(self._path(name))) for name in names)

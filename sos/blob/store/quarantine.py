@@ -19,7 +19,7 @@ from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk
 
 
-class BadCopy(NamedTuple):
+class QuarantinedFile(NamedTuple):
     """A quarantined file."""
 
     blob: BlobId
@@ -53,14 +53,14 @@ class Quarantine:
     def _paths(self, blob_id: BlobId) -> Iterator[str]:
         return (f"{self._directory}/{number:08d}.{blob_id.hex()}" for number in count(1))
 
-    def copies(self) -> list[BadCopy]:
+    def copies(self) -> list[QuarantinedFile]:
         """List all files, highest number first, so that deleting in this order leaves no gaps."""
         found = []
         names = self._disk.listing(self._directory) if self._disk.exists(self._directory) else []
         for name in reversed(names):
             blob = blob_id_of_name(name.rpartition(".")[2])
             if blob is not None:
-                found.append(BadCopy(blob, name))
+                found.append(QuarantinedFile(blob, name))
         return found
 
     def renumber(self) -> None:
@@ -75,7 +75,7 @@ class Quarantine:
                 if not self._disk.exists(path):
                     self._disk.rename(f"{self._directory}/{name}", path)
 
-    def remove(self, copies: Sequence[BadCopy]) -> None:
+    def remove(self, copies: Sequence[QuarantinedFile]) -> None:
         """Delete quarantined files. Raises: OSError."""
         for copy in copies:
             self._disk.unlink(f"{self._directory}/{copy.name}")

@@ -135,7 +135,7 @@ class OpenedFile:
             count = len(self.read_block(index))
             whole = combine_crc64nvme(whole, self._table[index], count)
         if whole != self.layout.crc64:
-            raise Corruption(f"blob {self._blob_id.hex()}: the blocks are not the whole")
+            raise Corruption(f"blob {self._blob_id.hex()}: whole-blob checksum mismatch")
 
     def drop_cache(self) -> None:
         """Evict the file from the page cache."""
@@ -230,7 +230,7 @@ def read_error(error: OSError, blob_id: BlobId) -> Exception:
 
     Only a disk fault counts as corruption, because this replica may be the last one.
     """
-    told = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
+    message = f"blob {blob_id.hex()}: cannot be read: {error.strerror}"
     if is_disk_fault(error):
-        return Corruption(told)
-    return shortage_of(error) or Unreadable(told)
+        return Corruption(message)
+    return shortage_of(error) or Unreadable(message)

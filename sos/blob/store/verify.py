@@ -65,9 +65,9 @@ def check_slices(
     opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id, from_disk=True)
     try:
         layout = opened.layout
-        told = (layout.size_bytes, layout.crc64.to_bytes(8, "big"))
-        if told != (expected.size_bytes, expected.crc64):
-            raise Corruption(f"blob {blob_id.hex()}: not the bytes that the catalog names")
+        actual = (layout.size_bytes, layout.crc64.to_bytes(8, "big"))
+        if actual != (expected.size_bytes, expected.crc64):
+            raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
         whole, done = 0, 0
         for index in range(layout.block_count):
             count = len(opened.read_block(index))
@@ -77,7 +77,7 @@ def check_slices(
                 yield done
                 done = 0
         if whole != layout.crc64:
-            raise Corruption(f"blob {blob_id.hex()}: the blocks are not the whole")
+            raise Corruption(f"blob {blob_id.hex()}: whole-blob checksum mismatch")
         yield done
     finally:
         if expected.size_bytes > BLOCK_BYTES:  # Small blobs stay cached for clients.

@@ -20,7 +20,7 @@ from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
 from sos.blob.store.layout import blob_directory, blob_path
-from sos.blob.store.partial import BegunCopies, DamagedCopy, copy_name
+from sos.blob.store.partial import CorruptPartialDownload, PartialDownloads, download_name
 from sos.catalog.schema.model import BlobId
 from sos.host.disk import Disk, File
 
@@ -35,7 +35,7 @@ _SCARCE_BYTES: Final = 8 * MIB
 # syncing.
 _UNSYNCED_BYTES: Final = 64 * MIB
 # Rereading a block of a partial download costs this fraction of its size in rate-limit tokens.
-_READ_AGAIN_SHARE: Final = 32
+_REREAD_COST_DIVISOR: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +72,7 @@ class Spool:
     new_name: Callable[[], str]
     # Takes the blob id for a resync replica, otherwise None. Raises DiskFull.
     check_space: Callable[[BlobId | None], None]
-    begun: BegunCopies
+    begun: PartialDownloads
     undiscarded: deque[str] = field(default_factory=deque)
 
     def discard(self, path: str) -> None:
@@ -145,15 +145,15 @@ class BlobSink:
 
         Raises: DamagedCopy, Unavailable.
         """
-        await self._in_thread(self._take_begun)
+        await self._in_thread(self._take_partial)
         if self._file is None:
             return 0
         found = self._file.size()
         kept = size_bytes if found >= size_bytes else found - found % BLOCK_BYTES
         for index in range(block_count(kept)):
             count = block_size(kept, index)
-            await self._in_thread(partial(self._read_again, count))
-            await throttle(count // _READ_AGAIN_SHARE)
+            await self._in_thread(partial(self._reread, count))
+            await throttle(count // _REREAD_COST_DIVISOR)
         return kept
 
     async def write(self, data: Buffer, crc: int | None = None) -> None:
@@ -234,9 +234,9 @@ class BlobSink:
         if self._error is None and pieces:
             syncs = self._is_copy and self.size_bytes >= self._syncs_from
             self._job = self._spool.threads.submit(self._write_pieces, pieces, syncs=syncs)
-            self._job.add_done_callback(self._go_on)
+            self._job.add_done_callback(self._flush_queued)
 
-    def _go_on(self, job: asyncio.Future[None]) -> None:
+    def _flush_queued(self, job: asyncio.Future[None]) -> None:
         """Flush the pieces queued meanwhile if memory is scarce, as the writer may be waiting."""
         if job is self._job and self._queued and held_bytes() > _SCARCE_BYTES:
             self._start_flush()
@@ -248,7 +248,7 @@ class BlobSink:
         self._job = None
 
     # --- in a thread ------------------------------------------------------------------------------
-    def _take_begun(self) -> None:
+    def _take_partial(self) -> None:
         spool, temporary = self._spool, self._new_temporary()
         if not spool.begun.take(self._blob_id, temporary):
             return
@@ -257,9 +257,9 @@ class BlobSink:
             self._file = spool.disk.open(temporary, writable=True)
             self._open_direct()
         except OSError as error:
-            raise _begun_error(error, temporary) from error
+            raise _partial_error(error, temporary) from error
 
-    def _read_again(self, count: int) -> None:
+    def _reread(self, count: int) -> None:
         """Reread the next ``count`` bytes from the disk.
 
         After a failed fsync, the page cache may still show data that was lost.
@@ -269,13 +269,13 @@ class BlobSink:
         try:
             self._checksums.update(self._file.pread(count, self._offset))
         except OSError as error:
-            raise _begun_error(error, self._temporary) from error
+            raise _partial_error(error, self._temporary) from error
         self._offset += count
 
     def _new_temporary(self) -> str:
         spool, name = self._spool, self._spool.new_name()
         if self._is_copy:
-            name = copy_name(name, self._blob_id)
+            name = download_name(name, self._blob_id)
         return f"{spool.temporary_directory}/{name}"
 
     def _open_direct(self) -> None:
@@ -351,15 +351,15 @@ class BlobSink:
     def _remove(self, *, keeps: bool) -> None:
         self._close_files()
         with suppress(OSError):  # A partial download that cannot be kept is discarded.
-            if keeps and self._temporary and self._spool.begun.put_aside(self._temporary):
+            if keeps and self._temporary and self._spool.begun.keep(self._temporary):
                 return
         if self._temporary:
             self._spool.discard(self._temporary)
 
 
-def _begun_error(error: OSError, path: str) -> Exception:
+def _partial_error(error: OSError, path: str) -> Exception:
     """Translate an OSError on a partial download. Such an error is never fatal."""
-    return shortage_of(error) or DamagedCopy(f"{path} cannot be read: {error.strerror}")
+    return shortage_of(error) or CorruptPartialDownload(f"{path} cannot be read: {error.strerror}")
 
 
 def write_error(error: OSError, path: str) -> Exception:

@@ -38,8 +38,8 @@ _UNREAD_PIECES: Final = 64
 # How many unsent pieces the kernel may buffer for such a stream.
 _UNSENT_PIECES: Final = 8
 _UNSENT_FIRST_BYTES: Final = 256 * KIB  # The same limit for the first block at full speed.
-_TURNS: Final = 4  # Each slot holds two blocks, in addition to the budget.
-_TURN_S_MAX: Final = 0.05  # A stream releases its slot after this time if others are waiting.
+_SLOTS: Final = 4  # Each slot holds two blocks, in addition to the budget.
+_SLOT_S_MAX: Final = 0.05  # A stream releases its slot after this time if others are waiting.
 
 assert STREAMED_BYTES_MAX >= 4 * _SHARE_BYTES
 assert WRITE_QUEUE_BYTES_MAX < BLOCK_BYTES
@@ -50,7 +50,7 @@ class AnswerSender:
 
     def __init__(self, budget_bytes: int = STREAMED_BYTES_MAX) -> None:
         self._budget = MemoryBudget(budget_bytes)
-        self._turns = asyncio.Semaphore(_TURNS)
+        self._slots = asyncio.Semaphore(_SLOTS)
         self._unread = MemoryBudget(_UNREAD_BYTES_MAX)
 
     async def send(self, stream: ByteStream, size_bytes: int, connection: Connection) -> None:
@@ -59,7 +59,7 @@ class AnswerSender:
         try:
             if share > self._budget.free_bytes:
                 try:
-                    if await self._send_by_turns(stream, share, connection):
+                    if await self._send_with_slots(stream, share, connection):
                         return
                 finally:
                     connection.limit_unsent(0)
@@ -71,19 +71,21 @@ class AnswerSender:
         finally:
             connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
 
-    async def _send_by_turns(self, stream: ByteStream, share: int, connection: Connection) -> bool:
+    async def _send_with_slots(
+        self, stream: ByteStream, share: int, connection: Connection
+    ) -> bool:
         """Send using slots. Return True at the end, or False once a share is available."""
         sent = 0
-        if self._turns.locked():
+        if self._slots.locked():
             with self._piece_for(connection) as piece_bytes:
                 sent = await self._send_first(stream, connection, piece_bytes)
                 await connection.drain()
         while share > self._budget.free_bytes:
-            if self._turns.locked():
+            if self._slots.locked():
                 await stream.restart(sent)  # Release the block while waiting for a slot.
             with self._piece_for(connection) as piece_bytes:
-                async with self._turns:
-                    sent, ended = await self._take_turn(stream, sent, connection, piece_bytes)
+                async with self._slots:
+                    sent, ended = await self._send_in_slot(stream, sent, connection, piece_bytes)
                 if ended:
                     return True
                 await connection.drain()
@@ -124,12 +126,12 @@ class AnswerSender:
         await stream.restart(sent)
         return sent
 
-    async def _take_turn(
+    async def _send_in_slot(
         self, stream: ByteStream, sent: int, connection: Connection, piece_bytes: int
     ) -> tuple[int, bool]:
         """Send while the client keeps up. Return the total sent and whether the stream ended."""
         loop = asyncio.get_running_loop()
-        ends = loop.time() + _TURN_S_MAX
+        ends = loop.time() + _SLOT_S_MAX
         async for view in stream:
             for start in range(0, len(view), piece_bytes):
                 # A view would keep the whole block alive.
@@ -137,8 +139,8 @@ class AnswerSender:
                 connection.write(piece)
                 sent += len(piece)
                 left_s = ends - loop.time()
-                if left_s <= 0 and not self._turns.locked():
-                    left_s = _TURN_S_MAX
+                if left_s <= 0 and not self._slots.locked():
+                    left_s = _SLOT_S_MAX
                 if left_s <= 0 or not await connection.drain_within(left_s):
                     await stream.restart(sent)
                     return sent, False
@@ -149,14 +151,14 @@ async def _send_at_full_speed(stream: ByteStream, connection: Connection, *, is_
     connection.limit_queue(WRITE_QUEUE_BYTES_MAX)
     # The kernel buffers megabytes even for a client that reads nothing, which would trigger
     # read-ahead. Limit that for the first block.
-    is_on_trial = is_long
-    if is_on_trial:
+    is_first_block = is_long
+    if is_first_block:
         connection.limit_unsent(_UNSENT_FIRST_BYTES)
     async for view in stream:
         connection.write(view)
         await connection.drain()
-        if is_on_trial:
-            is_on_trial = False
+        if is_first_block:
+            is_first_block = False
             connection.limit_unsent(0)
     # Keep the share until the write queue has drained.
     connection.limit_queue(_PIECE_BYTES)

@@ -21,7 +21,7 @@ _QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while t
 _QUEUED_BYTES_MIN: Final = 128 * KIB
 # A document exists as text, values, command and frames, in both gateway and core.
 _DOCUMENT_COPIES: Final = 8
-_TURNS: Final = 16  # Each slot holds up to two blocks.
+_SLOTS: Final = 16  # Each slot holds up to two blocks.
 
 
 class Intake:
@@ -30,7 +30,7 @@ class Intake:
     def __init__(self, executor: Executor, budget_bytes: int = 4 * _QUEUED_BYTES) -> None:
         """``executor`` hashes large blocks. Half of the upload ``budget_bytes`` is used here."""
         self.executor = executor
-        self.turns = asyncio.Semaphore(max(1, min(_TURNS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
+        self.turns = asyncio.Semaphore(max(1, min(_SLOTS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
         self._documents = MemoryBudget(budget_bytes // _DOCUMENT_COPIES)

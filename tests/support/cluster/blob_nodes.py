@@ -22,6 +22,7 @@ from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, StoredBlob, prepare_directories
 from sos.blob.store.layout import TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.host.disk import SystemDisk
 
 CLUSTER = b"cluster-id-16byt"
 KEY = b"a cluster key of 32 bytes length"
@@ -56,19 +57,23 @@ class Node:
         path.mkdir()
         prepare_directories(str(path))
         self.fatal: list[FatalStop] = []
-        self.files = BlobFiles(str(path), on_fatal=self.fatal.append, reserve_bytes=0)
+        self.disk = SystemDisk()
+        self.files = BlobFiles(
+            str(path), on_fatal=self.fatal.append, disk=self.disk, reserve_bytes=0
+        )
         self.identity = PeerIdentity(cluster_id=cluster, node=self.id, cluster_key=key)
         self.named: set[BlobId] = set()
         self.lost: list[BlobId] = []
         self.late: list[tuple[BlobId, NodeId]] = []
         self.refused: dict[NodeId, str] = {}
+        self.connected: list[NodeId] = []  # The sender of each authenticated connection.
         self.throttled: list[int] = []  # Sizes that the server charged to its rate limit.
         self.server = PeerServer(
             self.files,
             self.identity,
             is_named=self.named.__contains__,
             on_lost=self.lost.append,
-            admit=self.refused.get,
+            admit=self._admit,
             throttle=self.throttle,
         )
         self.peers = PeerClient(self.identity)
@@ -86,6 +91,10 @@ class Node:
         self.address = PeerAddress(
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
         )
+
+    def _admit(self, sender: NodeId) -> str | None:
+        self.connected.append(sender)
+        return self.refused.get(sender)
 
     async def throttle(self, size_bytes: int) -> None:
         self.throttled.append(size_bytes)

@@ -17,29 +17,29 @@ pytestmark = pytest.mark.skipif(
 @pytest.mark.parametrize(
     ("others_s", "turns", "policy"), [(0.0, 128, os.SCHED_BATCH), (0.004, 7, os.SCHED_OTHER)]
 )
-def test_a_job_gives_way_while_that_is_cheap(
+def test_job_yields_the_cpu_for_a_bounded_time(
     monkeypatch: pytest.MonkeyPatch, others_s: float, turns: int, policy: int
 ) -> None:
     """Resync restores redundancy, so it must get its share of a saturated core."""
     given: list[float] = []
-    monkeypatch.setattr(background_priority, "_sched_yield", lambda: given.append(others_s))
+    monkeypatch.setattr(background_priority, "sched_yield", lambda: given.append(others_s))
     monkeypatch.setattr(background_priority, "perf_counter", lambda: sum(given))
 
-    with background_priority.BulkJob() as job:
+    with background_priority.BackgroundJob() as job:
         for _ in range(128):
-            job.give_way()
+            job.yield_cpu()
         assert (len(given), os.sched_getscheduler(0)) == (turns, policy)
 
     assert os.sched_getscheduler(0) == os.SCHED_OTHER
 
 
-def test_the_policy_that_an_operator_chose_stays() -> None:
+def test_operator_scheduling_policy_is_kept() -> None:
     """With ``CPUSchedulingPolicy=idle``, background jobs must not outrank the rest of the node."""
 
     def policies() -> tuple[int, int]:
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        with background_priority.BulkJob() as job:
-            job.give_way()
+        with background_priority.BackgroundJob() as job:
+            job.yield_cpu()
             meanwhile = os.sched_getscheduler(0)
         return meanwhile, os.sched_getscheduler(0)
 

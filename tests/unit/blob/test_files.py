@@ -97,7 +97,7 @@ def test_what_was_stored_is_read(bed: Bed, size: int) -> None:
     assert bed.file(blob(1)).stat().st_mode & 0o777 == 0o600
 
 
-def test_aligned_pieces_take_the_direct_way(bed: Bed) -> None:
+def test_aligned_pieces_use_direct_io(bed: Bed) -> None:
     """Large aligned bodies use direct I/O and read back unchanged."""
     data = body(5 * MIB + 77)
 
@@ -135,7 +135,7 @@ def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
 
 @pytest.mark.parametrize("is_dropped", [False, True])
 @pytest.mark.parametrize("size", [1, MIB, 2 * MIB + 77])
-def test_blocks_past_the_cache_are_the_same_bytes(bed: Bed, size: int, is_dropped: bool) -> None:
+def test_direct_reads_return_the_same_bytes(bed: Bed, size: int, is_dropped: bool) -> None:
     """P7: this includes a partial last page, and a file that was unlinked meanwhile."""
     data = body(size)
 
@@ -251,7 +251,7 @@ def test_flipped_bits_in_the_body(bed: Bed, size: int, where: float) -> None:
 
 
 @pytest.mark.parametrize("size", [1, BLOCK_BYTES, 3 * BLOCK_BYTES + 5])
-def test_flipped_bits_behind_the_body(bed: Bed, size: int) -> None:
+def test_flipped_bits_in_table_and_footer(bed: Bed, size: int) -> None:
     """Table and footer have checksums, so the file fails to open."""
     bed.run(bed.put(blob(1), body(size)))
     path = bed.file(blob(1))
@@ -291,14 +291,14 @@ def test_swapped_files(bed: Bed) -> None:
             bed.run(bed.get(blob_id))
 
 
-def test_missing_is_told_apart_from_damaged(bed: Bed) -> None:
+def test_missing_replica_differs_from_corrupt(bed: Bed) -> None:
     """A missing replica raises FileNotFoundError, which a peer reports as NOT_HERE."""
     with pytest.raises(FileNotFoundError):
         bed.run(bed.files.open(blob(1)))
     assert not bed.run(bed.files.exists(blob(1)))
 
 
-def test_not_what_the_catalog_names(bed: Bed) -> None:
+def test_file_that_differs_from_the_catalog_is_corrupt(bed: Bed) -> None:
     """P7: a valid file whose length or checksum differs from the catalog's is corrupt."""
     stored = bed.run(bed.put(blob(1), b"bytes"))
 
@@ -312,7 +312,7 @@ def test_not_what_the_catalog_names(bed: Bed) -> None:
             bed.run(open_as(size, crc))
 
 
-def test_read_error_is_a_bad_copy(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_read_error_counts_as_corruption(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """EIO on a read causes failover to another replica and does not stop the process."""
     bed.run(bed.put(blob(1), body(3 * MIB)))
 
@@ -342,7 +342,7 @@ def test_leaving_without_commit_keeps_nothing(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("point", ["put.spool.written", "put.blob.renamed"])
-def test_cancelled_during_commit_a_whole_copy_stays(bed: Bed, tmp_path: Path, point: str) -> None:
+def test_replica_survives_cancellation_during_commit(bed: Bed, tmp_path: Path, point: str) -> None:
     """P13: the syncing thread cannot be cancelled, and a comparison may count the renamed file."""
     flag = tmp_path / "paused"
     failpoints.arm(f"{point}=pause:{flag}", test_mode=True)
@@ -388,7 +388,7 @@ def test_io_error_ends_the_process(
 
 
 @pytest.mark.parametrize("how", ["quarantine", "drop"])
-def test_a_file_system_that_takes_no_change_ends_the_process(
+def test_failed_rename_stops_the_process(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     """P19: EIO or EROFS from a rename is fatal to the process, not only to its task."""
@@ -444,7 +444,7 @@ def test_a_write_names_the_directory_that_is_gone(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("size", [100, 5 * MIB])
-def test_full_disk_is_told_apart(bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+def test_full_disk_raises_disk_full(bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
     """A full disk rejects the blob, and the process keeps running."""
 
     def failing(*_: object) -> int:
@@ -485,18 +485,18 @@ def test_quarantine(bed: Bed) -> None:
     assert bed.run(bed.get(blob(1))) == data
 
 
-def test_a_quarantine_that_was_removed_is_made_again(bed: Bed) -> None:
+def test_removed_quarantine_directory_is_recreated(bed: Bed) -> None:
     """Otherwise the corrupt replica would look already removed and would stay listed."""
     bed.file(blob(1)).write_bytes(b"rot")
     (bed.path / QUARANTINE).rmdir()
-    assert bed.run(bed.files.bad_copies()) == []
+    assert bed.run(bed.files.quarantined()) == []
 
     assert bed.run(bed.files.quarantine(blob(1)))
 
-    assert [copy.blob for copy in bed.run(bed.files.bad_copies())] == [blob(1)]
+    assert [copy.blob for copy in bed.run(bed.files.quarantined())] == [blob(1)]
 
 
-def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> None:
+def test_files_quarantined_by_an_older_release_are_found(tmp_path: Path) -> None:
     """The older release used one counter for all blobs. Its files may hold the last intact
     block.
     """
@@ -514,7 +514,7 @@ def test_bad_copies_that_an_older_release_numbered_are_found(tmp_path: Path) -> 
     assert [bed.run(first_block(one)) for one in stored] == [body(100, 1), body(100, 2)]
 
 
-def test_a_sound_copy_is_not_quarantined(bed: Bed) -> None:
+def test_valid_replica_is_not_quarantined(bed: Bed) -> None:
     """A valid replica may replace the corrupt one between the read and the quarantine."""
     stored = bed.run(bed.put(blob(1), b"good"))
 
@@ -532,9 +532,9 @@ def test_nothing_leaves_quarantine_by_itself(bed: Bed) -> None:
         bed.file(blob(number)).write_bytes(b"rot")
         assert bed.run(bed.files.quarantine(blob(number)))
 
-    copies = bed.run(bed.files.bad_copies())
+    copies = bed.run(bed.files.quarantined())
     assert sorted(copy.blob for copy in copies) == sorted(blob(n) for n in (*range(20), 7))
-    bed.run(bed.files.remove_bad(copies[:1]))
+    bed.run(bed.files.remove_quarantined(copies[:1]))
 
     assert [copy.blob for copy in copies[:1]] == [blob(7)]
     assert len(list((bed.path / QUARANTINE).iterdir())) == 20
@@ -632,7 +632,7 @@ def test_inventory(bed: Bed) -> None:
     assert bed.run(bed.files.inventory(max(ids), 4)) == []
 
 
-def test_an_inventory_syncs_only_directories_with_news(
+def test_inventory_syncs_only_changed_directories(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At half a second per fsync, syncing every directory would make each comparison time out."""
@@ -665,7 +665,7 @@ def test_no_page_is_older_than_its_comparison(tmp_path: Path) -> None:
     assert bed.run(main()) == [blob(number) for number in (1, 2, 3, 4, 6, 9)]
 
 
-def test_leftovers_of_dead_processes_go(bed: Bed) -> None:
+def test_files_of_dead_processes_are_removed(bed: Bed) -> None:
     """P14: a dead process's temporary files are removed, and a live gateway's are kept."""
     sibling = Bed(bed.path)
     dead = bed.path / TEMPORARY / "00000000deadbeef"
@@ -687,7 +687,7 @@ def test_leftovers_of_dead_processes_go(bed: Bed) -> None:
     assert bed.run(bed.files.remove_leftovers()) == 0
 
 
-def test_a_start_on_a_full_disk_makes_room_with_what_the_dead_left(tmp_path: Path) -> None:
+def test_start_on_a_full_disk_frees_leftover_files(tmp_path: Path) -> None:
     """A new directory needs a block, and an interrupted upload may have used the last ones."""
     prepare_directories(str(tmp_path))
     dead, other = tmp_path / TEMPORARY / "00000000deadbeef", tmp_path / "of another program"
@@ -727,7 +727,9 @@ def test_prepare_may_be_repeated(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM])
-def test_a_shortage_is_no_damage(bed: Bed, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+def test_resource_shortage_is_not_corruption(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
     """A shortage must neither quarantine a valid replica nor stop the process."""
     bed.run(bed.put(blob(1), b"x"))
     real = os.open
@@ -773,7 +775,7 @@ def test_only_the_disk_speaks_against_a_copy(
     assert bed.run(bed.get(blob(1))) == body(3 * MIB)
 
 
-def test_a_half_written_blob_that_cannot_be_removed_is_tried_again(
+def test_failed_unlink_of_a_partial_file_is_retried(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The failed unlink must not mask the write's error, nor leave the file until a restart."""
@@ -786,11 +788,11 @@ def test_a_half_written_blob_that_cannot_be_removed_is_tried_again(
 
     with pytest.raises(Unavailable):
         bed.run(write())
-    bed.run(bed.files.discard_again())
+    bed.run(bed.files.retry_unlinks())
     assert len(bed.temporary()) == 1
 
     monkeypatch.undo()
-    bed.run(bed.files.discard_again())
+    bed.run(bed.files.retry_unlinks())
     assert bed.temporary() == []
 
 
@@ -813,7 +815,7 @@ def test_a_copy_that_found_no_descriptor_leaves_nothing(
     assert bed.fatal == []
 
 
-def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
+def test_lookup_without_memory_does_not_report_absence(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a valid replica would be reported lost, and a deleted one never unlinked."""
@@ -823,7 +825,7 @@ def test_a_replica_that_there_is_no_memory_to_look_for_is_not_absent(
             asyncio.run(bed.files.absent([blob(1)]))
 
 
-def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
+def test_partial_download_is_removed_if_it_cannot_be_kept(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The file must not use space until the next start, and the task must end as cancelled."""
@@ -840,7 +842,7 @@ def test_a_copy_that_there_is_no_memory_to_keep_is_removed(
     assert bed.temporary() == []
 
 
-def test_a_write_for_which_no_thread_can_be_started_is_not_done_later(bed: Bed) -> None:
+def test_write_without_a_thread_does_not_run_later(bed: Bed) -> None:
     """The write fails as Unavailable, and a later thread must not store the abandoned blob."""
     with no_new_threads(), pytest.raises(Unavailable, match="out of threads"):
         bed.run(bed.put(blob(1), b"x"))
@@ -850,7 +852,7 @@ def test_a_write_for_which_no_thread_can_be_started_is_not_done_later(bed: Bed) 
     assert not bed.file(blob(1)).exists()
 
 
-def test_writes_share_the_threads_that_there_are(bed: Bed) -> None:
+def test_writes_share_the_existing_threads(bed: Bed) -> None:
     """A write must not be reported as failed and then run anyway."""
     bed.run(bed.put(blob(0), b"x"))
     data = body(2 * MIB)

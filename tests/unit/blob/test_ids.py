@@ -33,7 +33,7 @@ def test_no_id_is_made_twice_at_one_index() -> None:
     assert {(len(blob), first_index_of(blob)) for blob in made} == {(16, 7)}
 
 
-def test_a_process_that_is_put_back_with_its_memory_makes_other_ids() -> None:
+def test_process_restored_from_a_vm_snapshot_makes_new_ids() -> None:
     """P1: otherwise a restored VM's next upload would overwrite a later blob on every member."""
     ids = BlobIds(_Drawn(1))
     ids.of_file(7)
@@ -42,7 +42,7 @@ def test_a_process_that_is_put_back_with_its_memory_makes_other_ids() -> None:
     assert ids.of_file(7) != put_back.of_file(7)
 
 
-def test_a_run_goes_on_after_the_highest_number() -> None:
+def test_counter_wraps_around_within_a_run() -> None:
     ids = BlobIds(_Highest())
 
     made = {ids.of_file(7) for _ in range(128)}
@@ -50,7 +50,7 @@ def test_a_run_goes_on_after_the_highest_number() -> None:
     assert [(len(blob), first_index_of(blob)) for blob in made] == [(16, 7)] * 128
 
 
-def test_no_directory_is_crowded() -> None:
+def test_ids_spread_evenly_over_directories() -> None:
     ids, total = BlobIds(_Drawn(1)), 200_000
 
     files = Counter(blob_directory("", ids.of_file(index)) for index in range(total))
@@ -58,7 +58,7 @@ def test_no_directory_is_crowded() -> None:
     assert max(files.values()) < 4 * total / len(FAN_OUT)
 
 
-def test_inline_bodies_between_them_do_not_part_files() -> None:
+def test_inline_bodies_do_not_split_a_run() -> None:
     ids, directories = BlobIds(_Drawn(1)), set()
 
     for index in range(32):

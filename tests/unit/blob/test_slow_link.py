@@ -107,12 +107,12 @@ def test_a_block_may_take_minutes(end: End) -> None:
 
 @pytest.mark.parametrize("end", [_receive, _send])
 @pytest.mark.parametrize("bytes_s", [0, 100])
-def test_a_block_that_stands_still_or_drips_is_given_up(end: End, bytes_s: int) -> None:
+def test_stalled_or_trickling_block_times_out(end: End, bytes_s: int) -> None:
     with pytest.raises(PeerUnreachable):
         _run(end, [16 * KIB] * 8 + [bytes_s] * int(PEER_BODY_IDLE_S_MAX + 3))
 
 
-def test_an_answer_that_is_broken_off_says_why() -> None:
+def test_aborted_response_gives_its_reason() -> None:
     """A lagging member fails its barrier and aborts a resync, which must not look like
     corruption.
     """
@@ -121,5 +121,5 @@ def test_an_answer_that_is_broken_off_says_why() -> None:
         link.coming = memoryview(FRAME_HEAD.pack(Frame.ABORT, 10) + b"NoMajority")
         await anext(IncomingBody(link.connection, expected=True, voidable=True).pieces())
 
-    with pytest.raises(Damaged, match="broke off its answer: NoMajority"):
+    with pytest.raises(Damaged, match="aborted its response: NoMajority"):
         _run(receive, [KIB, 0])

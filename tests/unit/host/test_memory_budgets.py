@@ -12,7 +12,7 @@ from sos.base.clock import ManualClock
 from sos.base.errors import DiskFull, QueueFull
 from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
 from sos.blob.memory_budget import UploadRoom
-from sos.blob.replica_stream import Lane, Piece
+from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import NodeId
@@ -95,19 +95,19 @@ def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None)
     """P17, P18: pieces kept by slow clients or failed writes would exhaust the shared budget."""
 
     async def run() -> int:
-        lane = Lane(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
+        lane = ReplicaStream(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
         lane.push(Piece(aligned_buffer(MIB), 0))
         for _ in range(5):
             await asyncio.sleep(0)
         assert lane.is_alive == (error is None)
         held = held_bytes()
-        lane.give_up("the test is over")
+        lane.abort_stream("the test is over")
         return held
 
     assert asyncio.run(run()) == 0
 
 
-def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
+def test_copy_without_a_slot_is_rejected_and_leaks_none(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A large copy gets SlowDown instead of waiting forever, and a small one passes."""
@@ -128,7 +128,7 @@ def test_a_copy_that_gets_no_turn_is_refused_and_takes_none(
     asyncio.run(run())
 
 
-def test_newcomers_are_refused_while_memory_is_short_and_the_others_go_on() -> None:
+def test_new_uploads_are_rejected_while_memory_is_short() -> None:
     """New uploads get SlowDown, running ones wait for the disks, and the node recovers by
     itself.
     """

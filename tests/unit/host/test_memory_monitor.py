@@ -20,9 +20,9 @@ def _resident_kib() -> int:
 
 
 @pytest.fixture
-def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+def trim_periodically(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Run one of the gateway's periodic trims."""
-    monkeypatch.setattr(memory_monitor, "_EVERY_S", 0.0)
+    monkeypatch.setattr(memory_monitor, "TRIM_INTERVAL_S", 0.0)
 
     def once() -> None:
         done = False
@@ -35,7 +35,7 @@ def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
 
         async def wait() -> None:
             memory = memory_monitor.FreeMemory(0, forget)
-            task = asyncio.get_running_loop().create_task(memory.give_back())
+            task = asyncio.get_running_loop().create_task(memory.trim_periodically())
             for _ in range(5):
                 await asyncio.sleep(0)
             task.cancel()
@@ -46,27 +46,27 @@ def give_back(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     return once
 
 
-def test_free_memory_between_used_one_is_given_back(give_back: Callable[[], None]) -> None:
+def test_fragmented_free_memory_is_returned(trim_periodically: Callable[[], None]) -> None:
     """P18: 60 MiB are free, but a small allocation after them keeps the heap from shrinking."""
     pieces = [bytearray(b"x" * 20_000) for _ in range(6_000)]
     kept = pieces[::2]
     del pieces
     before = _resident_kib()
-    give_back()
+    trim_periodically()
     assert before - _resident_kib() > 30 * 1024
     assert len(kept) == 3_000
 
 
-def test_buffers_that_nobody_needs_any_more_go(give_back: Callable[[], None]) -> None:
+def test_unused_pooled_buffers_are_freed(trim_periodically: Callable[[], None]) -> None:
     """P18: buffers from a past burst are freed. Those in use stay, as fresh memory is slow."""
-    give_back()
+    trim_periodically()
     _fill_blocks(7)
     before = _resident_kib()
-    give_back()
+    trim_periodically()
     assert before - _resident_kib() < 3 * 1024  # The buffers were needed since the last trim.
     for _ in range(3):
         _fill_blocks(1)
-    give_back()
+    trim_periodically()
     assert before - _resident_kib() > 5 * BLOCK_BYTES // 1024
 
 
@@ -77,7 +77,7 @@ def _fill_blocks(count: int) -> None:
         block[:] = b"x" * BLOCK_BYTES
 
 
-def test_figures_that_cannot_be_read_leave_the_last_answer(tmp_path: Path) -> None:
+def test_failed_statm_read_keeps_the_last_value(tmp_path: Path) -> None:
     """P18: the connection sweep and every new connection call this, and must not fail."""
     memory = memory_monitor.FreeMemory(0, lambda: None)
     assert memory.is_short()

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from sos.host.shared_memory import Siblings, new_memory
+from sos.host.memory_file import new_memory_file
+from sos.host.shared_memory import Siblings
 from tests.unit.blob.test_files import Bed, blob
 from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
 
@@ -19,27 +20,27 @@ Pair = tuple[Siblings, Siblings]
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
-    memory = new_memory(2)
+    memory = new_memory_file("locks")
     with closing(Siblings(memory)) as one, closing(Siblings(memory)) as two:
         os.close(memory)
         yield one, two
 
 
-def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+def test_one_gateway_at_a_time_pulls_a_blob(tmp_path: Path, pair: Pair) -> None:
     """A new leader's request reaches the other gateway. A waiter holds no lock; exit releases
     it.
     """
     one, two = (Bed(tmp_path, siblings=siblings).files for siblings in pair)
 
     async def copy(*numbers: int) -> None:
-        async with two.copying([blob(number) for number in numbers]):
+        async with two.lock_blobs([blob(number) for number in numbers]):
             return
 
     async def scenario() -> None:
-        async with asyncio.timeout(5), one.copying([blob(2)]):
+        async with asyncio.timeout(5), one.lock_blobs([blob(2)]):
             waiting = asyncio.create_task(copy(1, 2))
             await asyncio.create_task(copy(3))
-            async with one.copying([blob(1)]):
+            async with one.lock_blobs([blob(1)]):
                 assert not waiting.done()
             pair[0].close()
             await waiting
@@ -49,7 +50,7 @@ def test_a_blob_is_copied_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -
     two.close()
 
 
-def test_a_copy_of_the_catalog_is_made_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+def test_one_gateway_at_a_time_writes_a_snapshot(tmp_path: Path, pair: Pair) -> None:
     """Otherwise both would rely on the same free space, and rename each other's partial file."""
     gateways = [Served(tmp_path, siblings) for siblings in pair]
 
@@ -62,16 +63,16 @@ def test_a_copy_of_the_catalog_is_made_by_one_of_them_at_a_time(tmp_path: Path, 
     assert [one.reader.refreshed for one in gateways] == [1, 0]
 
 
-def test_a_replica_is_not_judged_while_it_is_copied(tmp_path: Path, pair: Pair) -> None:
+def test_replica_is_not_quarantined_while_it_is_pulled(tmp_path: Path, pair: Pair) -> None:
     """Otherwise a slow check could quarantine the valid replica that arrived meanwhile."""
     beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
     beds[0].file(blob(1)).write_bytes(b"rot" * 99)
 
     async def scenario() -> bool:
-        async with beds[1].files.copying([blob(1)]):
+        async with beds[1].files.lock_blobs([blob(1)]):
             late = asyncio.create_task(beds[0].files.quarantine(blob(1)))
             # This runs in the same thread, after the quarantine job.
-            await asyncio.create_task(beds[0].files.bad_copies())
+            await asyncio.create_task(beds[0].files.quarantined())
             assert beds[0].file(blob(1)).exists()
             await beds[1].put(blob(1), b"sound")
         return await late
@@ -81,7 +82,7 @@ def test_a_replica_is_not_judged_while_it_is_copied(tmp_path: Path, pair: Pair) 
         bed.files.close()
 
 
-def test_a_replica_is_judged_by_one_of_them_at_a_time(tmp_path: Path, pair: Pair) -> None:
+def test_one_gateway_at_a_time_quarantines_a_replica(tmp_path: Path, pair: Pair) -> None:
     """When both find the replica corrupt, only one moves the file."""
     beds = [Bed(tmp_path, siblings=siblings) for siblings in pair]
     beds[0].file(blob(1)).write_bytes(b"rot" * 99)

@@ -14,7 +14,7 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.base.errors import Unavailable
 from sos.blob.store.files import BlobFiles
-from sos.blob.store.quarantine import BadCopy
+from sos.blob.store.quarantine import QuarantinedFile
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.results import ForgottenBlob
 from sos.service.catalog_client import CatalogAccess
@@ -75,7 +75,7 @@ class FakeFiles:
     here: set[BlobId] = field(default_factory=set)
     pinned: set[BlobId] = field(default_factory=set)
     unnamed: set[BlobId] = field(default_factory=set)
-    bad: list[BadCopy] = field(default_factory=list)
+    bad: list[QuarantinedFile] = field(default_factory=list)
     scans: int = 0
     # Blobs that do not fit in the remaining space.
     too_large: set[BlobId] = field(default_factory=set)
@@ -83,13 +83,13 @@ class FakeFiles:
     async def repairable(self, sizes: dict[BlobId, int]) -> list[BlobId]:
         return [name for name in sizes if name not in self.too_large]
 
-    async def bad_copies(self) -> list[BadCopy]:
+    async def quarantined(self) -> list[QuarantinedFile]:
         return list(self.bad)
 
     async def absent(self, names: list[BlobId]) -> list[BlobId]:
         return [name for name in names if name not in self.here]
 
-    async def remove_bad(self, copies: list[BadCopy]) -> None:
+    async def remove_quarantined(self, copies: list[QuarantinedFile]) -> None:
         self.bad = [copy for copy in self.bad if copy not in copies]
 
     async def drop(self, name: BlobId) -> bool:
@@ -101,7 +101,7 @@ class FakeFiles:
     async def begun(self) -> list[BlobId]:
         return sorted(self.unnamed)
 
-    async def forget_begun(self, *, but: Collection[BlobId] = ()) -> int:
+    async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
         self.unnamed.intersection_update(but)
         return 0
 
@@ -118,7 +118,7 @@ class Bed:
     def __init__(self) -> None:
         self.catalog, self.files, self.clock = FakeCatalog(), FakeFiles(), ManualClock()
         self.has_only_copy = False
-        self.upkeep = Upkeep(
+        self.collector = Upkeep(
             access=cast(CatalogAccess, self.catalog),
             members=addresses_of(N1, N2, N3),
             files=cast(BlobFiles, self.files),
@@ -131,22 +131,22 @@ class Bed:
 
     async def run_until(self, turns: asyncio.Semaphore, count: int) -> None:
         """Run the collector until its loops have released ``turns`` often enough."""
-        task = asyncio.ensure_future(self.upkeep.run())
+        task = asyncio.ensure_future(self.collector.run())
         for _ in range(count):
             await asyncio.wait_for(turns.acquire(), 10)
         task.cancel()
 
     def unlink(self) -> None:
-        asyncio.run(self.upkeep.unlink_forgotten())
+        asyncio.run(self.collector.unlink_forgotten())
 
     def sweep(self) -> None:
         """Run the sweep that finds orphans and, after the delay, the one that unlinks them."""
-        asyncio.run(self.upkeep.sweep())
+        asyncio.run(self.collector.sweep())
         self.clock.advance(10.1)
-        asyncio.run(self.upkeep.sweep())
+        asyncio.run(self.collector.sweep())
 
 
-def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
+def test_deleted_blob_is_unlinked_after_a_delay() -> None:
     """A blob is unlinked no sooner than 10 s after this node applied its deletion."""
     bed = Bed()
     bed.files.here = {blob(5)}
@@ -160,11 +160,13 @@ def test_a_forgotten_blob_stays_for_readers_on_their_way() -> None:
     bed.unlink()
 
     assert bed.files.here == set()
-    assert bed.upkeep.unlinked == 1
+    assert bed.collector.unlinked == 1
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
-def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+def test_collector_survives_a_resource_shortage(
+    monkeypatch: pytest.MonkeyPatch, error: Exception
+) -> None:
     """Nothing supervises the task, and without it no delete would free space."""
     bed, turns = Bed(), asyncio.Semaphore(0)
 
@@ -172,25 +174,25 @@ def test_upkeep_goes_on_after_a_shortage(monkeypatch: pytest.MonkeyPatch, error:
         turns.release()
         raise error
 
-    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
-    monkeypatch.setattr(bed.upkeep, "sweep", short)
+    monkeypatch.setattr(bed.collector, "poll_interval_s", 0.0)
+    monkeypatch.setattr(bed.collector, "sweep", short)
     asyncio.run(bed.run_until(turns, 2))
 
 
-def test_a_long_sweep_holds_up_no_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_sweep_does_not_delay_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
     """P14: a sweep of millions of files takes minutes."""
     bed, turns = Bed(), asyncio.Semaphore(0)
 
     async def unlink() -> None:
         turns.release()
 
-    monkeypatch.setattr(bed.upkeep, "_turn_s", 0.0)
-    monkeypatch.setattr(bed.upkeep, "sweep", asyncio.Event().wait)
-    monkeypatch.setattr(bed.upkeep, "unlink_forgotten", unlink)
+    monkeypatch.setattr(bed.collector, "poll_interval_s", 0.0)
+    monkeypatch.setattr(bed.collector, "sweep", asyncio.Event().wait)
+    monkeypatch.setattr(bed.collector, "unlink_forgotten", unlink)
     asyncio.run(bed.run_until(turns, 3))
 
 
-def test_each_forgotten_blob_has_its_own_delay() -> None:
+def test_each_deleted_blob_has_its_own_delay() -> None:
     """A blob that was deleted later is unlinked later."""
     bed = Bed()
     bed.files.here = {blob(5), blob(6)}
@@ -206,7 +208,7 @@ def test_each_forgotten_blob_has_its_own_delay() -> None:
     assert bed.files.here == {blob(6)}
 
 
-def test_many_forgotten_blobs_share_their_delay() -> None:
+def test_many_deleted_blobs_share_one_delay() -> None:
     """With a separate delay per page, clients that overwrite 100 blobs a second would fill the
     disk.
     """
@@ -219,10 +221,10 @@ def test_many_forgotten_blobs_share_their_delay() -> None:
     bed.unlink()
 
     assert bed.files.here == set()
-    assert bed.upkeep.unlinked == 1499
+    assert bed.collector.unlinked == 1499
 
 
-def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> None:
+def test_startup_leaves_deletions_below_the_watermark_to_the_sweep() -> None:
     """P14: there may be a million such rows."""
     bed = Bed()
     bed.files.here, bed.catalog.floor = {blob(5), blob(6)}, 10
@@ -238,7 +240,7 @@ def test_a_start_leaves_to_the_sweep_what_was_forgotten_below_the_floor() -> Non
     assert bed.files.here == set()
 
 
-def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
+def test_pinned_blob_is_retried_without_blocking_others() -> None:
     """Unlinking skips pinned blobs and retries them later."""
     bed = Bed()
     bed.files.here = {blob(5), blob(6)}
@@ -256,7 +258,7 @@ def test_a_pinned_blob_is_tried_again_and_holds_up_nobody() -> None:
     assert bed.files.here == set()
 
 
-def test_nothing_is_swept_beside_the_only_copy_of_some_writes() -> None:
+def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes() -> None:
     """P1: the quarantined catalog references these files."""
     bed = Bed()
     bed.files.here, bed.catalog.floor, bed.has_only_copy = {blob(5)}, 10, True
@@ -281,16 +283,16 @@ def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
     bed.sweep()
 
     assert bed.files.here == {named, young}
-    assert bed.upkeep.swept == 1
+    assert bed.collector.swept == 1
 
 
-def test_the_sweep_waits_for_readers_on_their_way() -> None:
+def test_sweep_waits_for_reads_in_progress() -> None:
     """An old blob that was overwritten a moment ago looks like an orphan."""
     bed = Bed()
     bed.files.here, bed.catalog.floor = {blob(5)}, 10
 
     for _ in range(2):
-        asyncio.run(bed.upkeep.sweep())
+        asyncio.run(bed.collector.sweep())
         bed.clock.advance(9.9)
 
     assert bed.files.here == {blob(5)}
@@ -309,7 +311,7 @@ def test_the_sweep_goes_through_all_pages() -> None:
     assert bed.files.here == kept
 
 
-def test_no_sweep_without_a_higher_floor_or_before_its_time() -> None:
+def test_sweep_needs_a_higher_watermark_and_its_interval() -> None:
     """A sweep lists every directory, so it runs once per watermark at most, and not for every
     one.
     """
@@ -327,10 +329,10 @@ def test_no_sweep_without_a_higher_floor_or_before_its_time() -> None:
     assert bed.files.scans == 2
 
 
-def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
+def test_quarantined_file_stays_while_it_may_be_needed() -> None:
     """P7: the file may hold the last intact block. A decommissioning member does not count."""
     bed = Bed()
-    forgotten, named, young = (BadCopy(blob(index), str(index)) for index in (5, 6, 10))
+    forgotten, named, young = (QuarantinedFile(blob(index), str(index)) for index in (5, 6, 10))
     bed.files.bad = [young, named, forgotten]
     bed.catalog.named, bed.files.here = {named.blob}, {named.blob}
     bed.catalog.floor = 10
@@ -338,56 +340,56 @@ def test_a_bad_copy_stays_until_nobody_can_need_it() -> None:
     for holders in ((), (N2,), (N2, LEAVING)):
         bed.catalog.holders = holders
         bed.clock.advance(601)
-        asyncio.run(bed.upkeep.tidy_quarantine())
+        asyncio.run(bed.collector.clean_quarantine())
         assert bed.files.bad == [young, named]
 
     bed.catalog.holders = (N2, N3)
     bed.clock.advance(601)
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [young]
 
 
-def test_a_bad_copy_stays_until_it_is_replaced() -> None:
+def test_quarantined_file_stays_until_it_is_replaced() -> None:
     """P7: one of the two listed holders may be dead, and the other may have a corrupt block.
 
     On a disk at its reserve, only the quarantined file entitles the repair to space.
     """
     bed = Bed()
-    copy = BadCopy(blob(6), "6")
+    copy = QuarantinedFile(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [copy]
 
     bed.files.here = {copy.blob}
     bed.clock.advance(601)
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == []
 
 
-def test_a_bad_copy_gives_way_to_a_repair_that_does_not_fit_beside_it() -> None:
+def test_quarantined_file_is_removed_if_the_repair_needs_its_space() -> None:
     """This holds above the reserve too. Otherwise repair and cleanup would wait for each other."""
     bed = Bed()
-    copy = BadCopy(blob(6), "6")
+    copy = QuarantinedFile(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
     bed.files.too_large = {copy.blob}
 
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
 
     assert bed.files.bad == []
 
 
-def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
+def test_quarantined_replica_does_not_count_towards_the_quorum() -> None:
     """P7: the catalog still lists this node as a holder if its gateway died before reporting."""
     bed = Bed()
-    copy = BadCopy(blob(6), "6")
+    copy = QuarantinedFile(blob(6), "6")
     bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
     bed.files.too_large = {copy.blob}  # The file is then not kept for its repair.
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [copy]
 
     bed.files.here = {copy.blob}
     bed.clock.advance(601)
-    asyncio.run(bed.upkeep.tidy_quarantine())
+    asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == []
 
 
@@ -396,7 +398,7 @@ def test_a_bad_copy_does_not_count_as_one_of_the_good() -> None:
     [((N2, N3), True, False), ((N2, N3), False, True), ((LEAVING,), True, True)],
     ids=["others have it", "they may be gone for good", "`sos recover` left them out"],
 )
-def test_a_begun_copy_stays_while_it_may_be_the_only_one(
+def test_partial_download_stays_while_no_member_holds_the_blob(
     holders: tuple[NodeId, ...], has_leader: bool, stays: bool
 ) -> None:
     bed = Bed()
@@ -404,7 +406,7 @@ def test_a_begun_copy_stays_while_it_may_be_the_only_one(
     bed.catalog.holders, bed.catalog.has_leader = holders, has_leader
 
     with suppress(Unavailable):
-        asyncio.run(bed.upkeep.forget_begun())
+        asyncio.run(bed.collector.remove_stale_partials())
 
     assert (blob(1) in bed.files.unnamed) == stays
     assert (blob(2) in bed.files.unnamed) != has_leader

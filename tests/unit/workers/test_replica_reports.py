@@ -130,7 +130,7 @@ async def settled(work: HolderNotices) -> None:
         await task
 
 
-def test_own_late_and_lost_copies_are_reported_together() -> None:
+def test_local_late_and_lost_replicas_are_reported_together() -> None:
     """Events that are close in time share one report."""
     link, peers = Link(), Peers()
 
@@ -147,7 +147,7 @@ def test_own_late_and_lost_copies_are_reported_together() -> None:
     assert peers.sent == []
 
 
-def test_a_lost_copy_counts_once_however_often_it_is_asked_for() -> None:
+def test_lost_replica_is_counted_once() -> None:
     """Repeated reads of one corrupt blob must not make the disk look as if it were failing."""
     metrics = Metrics()
 
@@ -164,9 +164,9 @@ def test_a_lost_copy_counts_once_however_often_it_is_asked_for() -> None:
     assert count == 1
 
 
-def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_replica_is_reported_until_committed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The report is retried while there is no leader, and reflects the disk's current state."""
-    monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
     link, files = Link(failures=2), Files(present={blob(3)})
 
     async def run() -> None:
@@ -191,7 +191,7 @@ def test_a_lost_copy_is_told_until_the_catalog_knows(monkeypatch: pytest.MonkeyP
 
 def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without file descriptors the replica's state is unknown, so the report waits."""
-    monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
     link = Link()
 
     async def run() -> None:
@@ -207,7 +207,7 @@ def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.Monkey
 
 def test_a_late_copy_that_went_meanwhile_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """P7: another gateway may have found the replica corrupt and reported that first."""
-    monkeypatch.setattr("sos.workers.replica_reports._RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
     files = Files(present={blob(1)})
     link = Link(failures=1, on_failure=files.present.clear)
 
@@ -221,7 +221,7 @@ def test_a_late_copy_that_went_meanwhile_is_not_counted(monkeypatch: pytest.Monk
     assert link.reports == [([], [blob(1)])]
 
 
-def test_another_members_late_copies_are_told_to_it() -> None:
+def test_other_members_are_notified_of_their_late_replicas() -> None:
     """Only a member itself reports its replicas. A removed member gets no notice."""
     link, peers = Link(), Peers()
 
@@ -252,7 +252,7 @@ def test_a_notice_that_cannot_be_delivered_is_dropped() -> None:
     assert link.reports == []
 
 
-def test_a_member_that_is_told_reports_only_what_it_holds() -> None:
+def test_notified_member_reports_only_what_it_holds() -> None:
     """A notice is only a hint, and the disk decides."""
     link, peers, server = Link(), Peers(), Server()
     told = Exchange(blob(1) + blob(2))

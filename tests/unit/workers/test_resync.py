@@ -296,7 +296,7 @@ class Bed:
         return asyncio.run(self.resync.run(node, full=full, report=self.progress.append))
 
 
-def test_the_full_comparison_finds_what_the_catalog_does_not_owe() -> None:
+def test_full_comparison_finds_replicas_not_listed_as_missing() -> None:
     """The full comparison alone finds every missing blob."""
     bed = Bed()
     bed.catalog.name(*range(1, 20), holders=(N1, N2))  # The catalog lists all blobs on both nodes.
@@ -324,7 +324,7 @@ def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) 
     assert bed.catalog.owes == {}
 
 
-def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
+def test_comparison_skips_blobs_written_meanwhile() -> None:
     """Blobs newer than the inventory are skipped, or the member would reread every new blob."""
     bed = Bed()
     bed.catalog.name(*range(1, 600), holders=(N1, N2))
@@ -344,7 +344,7 @@ def test_a_comparison_does_not_chase_what_is_written_meanwhile() -> None:
     assert bed.peers.requests == []
 
 
-def test_a_member_without_room_fetches_nothing() -> None:
+def test_member_with_a_full_disk_fetches_nothing() -> None:
     """Nothing is sent only to be discarded, but files that are already present are reported."""
     bed = Bed()
     bed.catalog.name(1, 2, 3)
@@ -383,7 +383,7 @@ def test_an_inventory_that_does_not_ascend_fails_the_comparison() -> None:
         bed.run()
 
 
-def test_a_copy_that_nobody_counted_is_reported_and_not_copied() -> None:
+def test_unlisted_replica_is_reported_without_a_transfer() -> None:
     """Resync reports an unlisted replica without transferring it again."""
     bed = Bed()
     bed.catalog.name(1, 2)
@@ -395,7 +395,7 @@ def test_a_copy_that_nobody_counted_is_reported_and_not_copied() -> None:
     assert bed.catalog.owes == {}
 
 
-def test_the_owed_list_is_enough_between_comparisons() -> None:
+def test_missing_list_suffices_between_comparisons() -> None:
     """Between comparisons, only the replicas listed as missing are requested."""
     bed = Bed()
     bed.catalog.name(1, 2, holders=(N1, N2))
@@ -442,7 +442,7 @@ def test_the_total_is_told_from_the_start() -> None:
         assert abs(step["blobs_total"] - 2 * RESYNC_BATCH_BLOBS) <= 1
 
 
-def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
+def test_total_for_a_returning_member_is_known_from_the_start() -> None:
     """Such a member has all the old blobs, so extrapolation alone would underestimate the total."""
     bed, old = Bed(), 20 * RESYNC_BATCH_BLOBS
     bed.catalog.name(*range(1, old), holders=(N1, N2))
@@ -454,7 +454,7 @@ def test_the_total_of_who_was_away_is_told_from_the_start() -> None:
     assert {step["blobs_total"] for step in bed.progress if step} == {6 * RESYNC_BATCH_BLOBS}
 
 
-def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
+def test_long_comparison_sends_heartbeats() -> None:
     """The leader warns about a job that is silent for minutes."""
     bed = Bed()
     bed.catalog.name(*range(1, 5000), holders=(N1, N2))
@@ -466,7 +466,7 @@ def test_a_long_comparison_that_finds_nothing_gives_signs_of_life() -> None:
 
 
 @pytest.mark.parametrize("size", [SIZE, 16 * MIB])
-def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
+def test_listed_replicas_found_missing_count_as_lost(size: int) -> None:
     """A disk that loses files must raise an alert even if resync replaces them before a scrub.
 
     Replicas that were listed as missing are not losses.
@@ -482,7 +482,7 @@ def test_copies_that_the_comparison_misses_count_as_lost(size: int) -> None:
 
 
 @pytest.mark.parametrize("full", [True, False])
-def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
+def test_first_blobs_do_not_skew_the_size_estimate(full: bool) -> None:
     """A few large blobs at the start must not inflate the estimated total."""
     bed = Bed()
     bed.catalog.name(1, 2, 3, 4, size=400 * MIB)
@@ -493,7 +493,7 @@ def test_the_first_blobs_are_not_taken_for_the_size_of_all(full: bool) -> None:
     assert {step["bytes_total"] for step in bed.progress} == {1600 * MIB + 80 * SIZE}
 
 
-def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> None:
+def test_unavailable_blob_is_reported_missing_and_the_comparison_ends() -> None:
     """One lost blob must not keep a member in comparisons forever."""
     bed = Bed()
     bed.catalog.name(1, 2, 3, 4, holders=(N1, N2))
@@ -511,7 +511,7 @@ def test_what_no_holder_can_give_is_told_and_owed_and_ends_the_comparison() -> N
     assert N2 not in bed.catalog.rows[blob(1)].holders
 
 
-def test_a_leader_that_is_behind_finds_and_sees_what_is_missing() -> None:
+def test_lagging_leader_still_finds_missing_replicas() -> None:
     """A blob's sole holder may be removed once the leader's catalog shows no missing replicas."""
     bed = Bed()
     # The leader has not applied this yet, and n2 has lost the file.
@@ -541,7 +541,7 @@ def test_a_report_that_was_not_committed_fails_the_job() -> None:
     assert len(pulled) == len(set(pulled))
 
 
-def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
+def test_results_share_a_report_and_the_last_are_not_delayed() -> None:
     """Each report is a log entry that every member must sync."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
@@ -550,7 +550,7 @@ def test_outcomes_share_a_report_and_the_last_ones_wait_for_nothing() -> None:
     assert [len(gained) for gained, _ in bed.catalog.reports] == [100]
 
 
-def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
+def test_truncated_response_fails_the_job_without_repeating_pulls() -> None:
     """Blobs that were already pulled are not pulled again."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
@@ -566,7 +566,7 @@ def test_a_cut_answer_fails_the_job_and_repeats_nothing() -> None:
     assert bed.catalog.owes == {}
 
 
-def test_a_blob_forgotten_meanwhile_is_no_failure_and_leaves_no_file() -> None:
+def test_blob_deleted_meanwhile_is_no_failure_and_leaves_no_file() -> None:
     """P14: the pull unlinks the file itself if it arrives after garbage collection has passed."""
     bed = Bed()
     bed.catalog.name(1, 2, 3)
@@ -599,7 +599,7 @@ def test_a_blob_that_its_holders_unlink_while_it_is_copied_is_no_failure() -> No
     assert not any(gained or lost for gained, lost in bed.catalog.reports)
 
 
-def test_a_copy_that_went_before_its_report_is_not_counted() -> None:
+def test_replica_lost_before_its_report_is_not_counted() -> None:
     """P7: a read may report the new replica as corrupt while its own report waits for a leader."""
     bed = Bed()
     bed.catalog.name(1, 2)
@@ -627,7 +627,7 @@ def test_messages_and_parallel_pulls_are_bounded() -> None:
     assert 1 < bed.disk.at_once_max <= RESYNC_PARALLEL
 
 
-def test_small_blobs_are_asked_for_together_and_what_did_not_come_alone() -> None:
+def test_small_blobs_are_batched_and_omitted_ones_pulled_singly() -> None:
     """Batches are bounded and counted once. Large and omitted blobs are pulled one by one."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
@@ -676,13 +676,13 @@ def test_the_leader_compares_itself_too() -> None:
     assert bed.disk.pulled == [blob(1)]
 
 
-def test_who_left_the_list_is_not_resynced() -> None:
+def test_removed_member_is_not_resynced() -> None:
     """Only current members are resynced."""
     with pytest.raises(Unavailable):
         Bed().run(node=NodeId("n9@0000000000000009"))
 
 
-def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> None:
+def test_retries_of_blobs_without_a_holder_are_limited() -> None:
     """Retrying thousands of lost blobs would fill the logs and delay the recoverable ones."""
     bed, count = Bed(), 2 * RESYNC_BATCH_BLOBS
     bed.catalog.name(*range(1, count + 1), holders=())
@@ -705,7 +705,7 @@ def test_many_blobs_that_nobody_holds_are_not_all_tried_again_and_again() -> Non
     asyncio.run(passes())
 
 
-def test_once_a_blob_that_nobody_held_is_made_after_all_the_others_are_tried_again() -> None:
+def test_one_successful_retry_retries_all_blobs_without_a_holder() -> None:
     """Once space or a disk has recovered, the blobs must not be retried only 32 at a time."""
     bed, count = Bed(), 100
     bed.catalog.name(*range(1, count + 1), holders=())

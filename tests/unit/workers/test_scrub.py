@@ -28,10 +28,10 @@ from sos.cli.scrub import _at as progress_of
 from sos.host.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
 from sos.service.catalog_client import CatalogAccess
-from sos.workers.lost_blobs import Damaged
+from sos.workers.lost_blobs import LostBlobs
 from sos.workers.resync_pull import Outcomes, Pulled
 from sos.workers.scrub import Scrub
-from sos.workers.scrub_state import Position, Remembered, ScrubMemory
+from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
 from tests.support.faults.calls import failing
 from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
 from tests.support.samples.members import addresses_of
@@ -58,7 +58,7 @@ class Catalog:
         # Rows that become visible at the next barrier.
         self.unapplied: dict[BlobId, BlobRecord] = {}
         self.checked: list[bytes] = []
-        self.is_rotten = False
+        self.is_corrupt = False
 
     def peek(self, query: Callable[[Any], Any]) -> Any:
         return query(self)
@@ -84,9 +84,9 @@ class Catalog:
         return [OwedBlob(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
 
     def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
-        """Return three pages of records. With ``is_rotten``, the last one is corrupt."""
+        """Return three pages of records. With ``is_corrupt``, the last one is corrupt."""
         self.checked.append(after)
-        if self.is_rotten and after == b"\x02":
+        if self.is_corrupt and after == b"\x02":
             # The catalog client raises the same error.
             raise Unavailable("the catalog of this node is damaged")
         return (bytes([after[0] + 1 if after else 1]), 100) if after != b"\x02" else (None, 50)
@@ -160,7 +160,7 @@ class Bed:
             scan_catalog=lambda: asyncio.sleep(0),
             self_id=N1,
             version_id=version_id,
-            memory=ScrubMemory(self.directory / "scrub", N1),
+            memory=ScrubStateFile(self.directory / "scrub", N1),
             **{
                 "pull": _pull_nothing,
                 "clock": SystemClock(),
@@ -225,7 +225,7 @@ def _flip(path: Path, offset: int) -> None:
     path.write_bytes(data)
 
 
-def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None:
+def test_every_kind_of_corruption_is_quarantined_and_repaired(bed: Bed) -> None:
     """Scrub finds a flipped bit and truncated, missing and swapped files, and keeps valid ones."""
 
     async def work() -> dict[str, Any]:
@@ -258,8 +258,8 @@ def test_every_kind_of_damage_is_found_put_away_and_made_again(bed: Bed) -> None
         assert checked.state is State.SOUND
 
 
-@pytest.mark.parametrize("is_gone", [False, True], ids=["rotten", "gone"])
-def test_a_copy_that_is_bad_again_at_once_is_made_once_more(bed: Bed, is_gone: bool) -> None:
+@pytest.mark.parametrize("is_gone", [False, True], ids=["corrupt", "gone"])
+def test_corrupt_replacement_is_repaired_again(bed: Bed, is_gone: bool) -> None:
     """Otherwise the replica would stay listed, and later passes would treat it as already
     reported.
     """
@@ -333,7 +333,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
         assert bed.run(bed.scrub.run_now(bed.reports.append))["last_pass_ms"]
 
 
-def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -> None:
+def test_progress_does_not_reset_while_waiting_for_repairs(bed: Bed) -> None:
     """The progress of ``sos scrub --now`` must not fall back to 0% during repairs."""
 
     async def work() -> dict[str, Any]:
@@ -342,7 +342,7 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
         scrub = bed.make(repair_s_max=60.0)
         running = asyncio.create_task(scrub.run_now(bed.reports.append))
         async with asyncio.timeout(20):
-            while (values := scrub.values())["last_pass_ms"] is None:  # noqa: ASYNC110 - it tells nobody
+            while (values := scrub.values())["last_pass_ms"] is None:  # noqa: ASYNC110 - there is no event to wait on
                 await asyncio.sleep(0.005)
         bed.repair(blob(1))
         await running
@@ -351,7 +351,7 @@ def test_a_pass_that_waits_for_repairs_is_not_shown_at_its_beginning(bed: Bed) -
     assert progress_of({"name": "n1", "age_s": 0, **bed.run(work())}) == "n1 waits for repairs: 1"
 
 
-def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None:
+def test_pass_finds_lost_blobs_before_they_are_listed_as_missing(bed: Bed) -> None:
     """P7: after ``sos recover`` on a new member, ``sos scrub --now`` must report lost objects."""
     gone = (NodeId("n3@0000000000000003"),)
 
@@ -369,7 +369,7 @@ def test_a_pass_names_what_nobody_holds_before_anybody_owes_it(bed: Bed) -> None
     assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
 
 
-def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
+def test_pass_covers_all_acknowledged_writes(bed: Bed) -> None:
     """P7: before the first election after ``sos recover``, the local catalog may be stale."""
 
     async def test() -> dict[str, Any]:
@@ -382,7 +382,7 @@ def test_a_pass_knows_all_that_was_acknowledged_before_it(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("is_reported", [True, False], ids=["reported", "put away"])
-def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bool) -> None:
+def test_pass_lists_a_blob_that_a_read_just_found_lost(bed: Bed, is_reported: bool) -> None:
     """P7: the pass must report a lost blob even if a read quarantined its last replica first."""
 
     def on_lost(name: BlobId) -> None:
@@ -401,7 +401,7 @@ def test_a_pass_names_what_a_read_found_just_before_it(bed: Bed, is_reported: bo
     assert bed.run(test())["damaged_blobs"] == 2
 
 
-def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
+def test_lost_replicas_stay_in_the_total(bed: Bed) -> None:
     """A lost replica leaves the catalog's total, which would push the progress above 100%."""
     told: list[str] = []
 
@@ -422,7 +422,7 @@ def test_what_a_pass_found_lost_stays_in_its_total(bed: Bed) -> None:
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
-def test_what_cannot_be_read_as_things_stand_is_not_lost(
+def test_unreadable_replica_is_not_lost(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     """P7: files that a restore left with another owner stay listed, and the pass continues."""
@@ -447,7 +447,7 @@ def test_what_cannot_be_read_as_things_stand_is_not_lost(
     assert bed.path(1).exists()
 
 
-def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) -> None:
+def test_blob_without_a_valid_replica_is_listed_until_deleted(bed: Bed) -> None:
     """The blob counts as damaged at once, and leaves the list when it is no longer referenced."""
 
     async def work() -> None:
@@ -461,7 +461,7 @@ def test_a_blob_without_any_good_copy_is_listed_until_it_is_forgotten(bed: Bed) 
     bed.run(work())
 
 
-def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(bed: Bed) -> None:
+def test_pass_allows_other_members_time_to_rebuild_a_blob(bed: Bed) -> None:
     """P7: another member may have the space to rebuild the blob, so it is not yet called
     damaged.
     """
@@ -487,7 +487,7 @@ def test_a_find_that_this_node_could_not_put_together_is_left_time_for_others(be
 
 
 @pytest.mark.parametrize("holders", [(N1, N2), (N1,)], ids=["a good copy elsewhere", "none"])
-def test_a_pass_waits_for_as_long_as_finds_are_made_again(
+def test_pass_waits_while_repairs_make_progress(
     bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Repairing thousands of blobs can outlast the timeout. The wait ends when progress stops."""
@@ -521,13 +521,13 @@ def test_a_pass_waits_for_as_long_as_finds_are_made_again(
     assert (values["repaired"], values["unrepaired"]) == (7, 1)
 
 
-def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
+def test_deleting_a_damaged_object_does_not_log_the_others_again(
     bed: Bed, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Otherwise deleting thousands of objects would log all remaining ones every five seconds."""
 
     async def work() -> None:
-        damaged = Damaged(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
+        damaged = LostBlobs(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
         for number in (1, 2):
             await bed.store(number, 20 * KIB, holders=())
             damaged.note(blob(number), bed.catalog.rows[blob(number)])
@@ -541,7 +541,7 @@ def test_the_log_does_not_name_all_damaged_objects_again_when_one_goes(
     assert "".join(capfd.readouterr()).count("scrub.object.damaged") == 2
 
 
-def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
+def test_restarted_gateway_finds_lost_blobs(bed: Bed) -> None:
     """The list of missing replicas shows a lost blob, without a full pass or saved state."""
 
     async def work() -> None:
@@ -564,9 +564,7 @@ def test_a_restarted_gateway_knows_what_nobody_holds(bed: Bed) -> None:
     assert bed.reports[0]["damaged_blobs"] == 1199
 
 
-def test_a_look_at_the_finds_that_fails_is_not_the_last(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the status and ``sos doctor`` would silently keep a stale count of damaged
     blobs.
     """
@@ -589,7 +587,7 @@ def test_a_look_at_the_finds_that_fails_is_not_the_last(
     bed.run(work())
 
 
-def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
+def test_unlisted_replica_is_not_reported_lost(bed: Bed) -> None:
     """Neither an unlisted replica nor one deleted during the scan is reported as lost."""
 
     async def work() -> None:
@@ -609,13 +607,13 @@ def test_what_is_not_counted_here_is_nobodys_loss(bed: Bed) -> None:
     assert bed.lost == []
 
 
-def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
+def test_paced_pass_resumes_and_then_waits_for_its_period(bed: Bed) -> None:
     """A restart rereads nothing, and after a complete pass the next one waits a day."""
 
     async def work() -> None:
         for number in range(1, 5):
             await bed.store(number, 20 * KIB)
-        memory = ScrubMemory(bed.directory / "scrub", N1)
+        memory = ScrubStateFile(bed.directory / "scrub", N1)
         memory.save(Position(after=blob(2), blobs_done=2, bytes_done=40 * KIB), None)
         _flip(bed.path(1), 5)  # This blob is behind the position, so the next pass finds it.
         _flip(bed.path(3), 5)
@@ -631,7 +629,7 @@ def test_the_paced_pass_goes_on_where_it_was_and_then_rests(bed: Bed) -> None:
     assert bed.lost == [blob(3)]
 
 
-def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
+def test_pass_continues_if_quarantine_has_no_space(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise every pass would end silently at that replica and never read the rest."""
@@ -645,7 +643,7 @@ def test_a_bad_replica_that_finds_no_room_in_quarantine_ends_no_pass(
     assert (values["last_blobs"], values["last_unreadable"]) == (2, 1)
 
 
-def test_replicas_that_could_not_be_read_are_told_of_after_a_restart(bed: Bed) -> None:
+def test_unreadable_count_survives_a_restart(bed: Bed) -> None:
     """The next pass is a day away, and the restart must not seem to have fixed the problem."""
     bed.run(bed.store(1, 20 * KIB))
     bed.path(1).unlink()
@@ -659,26 +657,26 @@ def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
     """The pass detects a corrupt inline body that no client reads, and does not report success."""
     bed.run(bed.scrub.run_now(bed.reports.append))
     assert bed.catalog.checked == [b"", b"\x01", b"\x02"]
-    bed.catalog.is_rotten = True
+    bed.catalog.is_corrupt = True
 
     with pytest.raises(Unavailable):
         bed.run(bed.make().run_now(bed.reports.append))
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"after": "zz"}', '{"after": ""}'])
-def test_a_torn_memory_is_a_fresh_start(tmp_path: Path, text: str) -> None:
+def test_torn_state_file_gives_a_fresh_start(tmp_path: Path, text: str) -> None:
     """The file is never synced. Whatever a crash leaves in it costs at most one pass."""
     path = tmp_path / "scrub"
     path.write_text(text)
-    assert ScrubMemory(path, N1).load() == Remembered(Position(), None)
+    assert ScrubStateFile(path, N1).load() == SavedScrubState(Position(), None)
 
 
 def test_another_incarnation_begins_anew(tmp_path: Path) -> None:
     """A new incarnation follows damage on this node, so earlier results do not count."""
     path = tmp_path / "scrub"
-    ScrubMemory(path, N1).save(Position(after=blob(1)), 5)
-    assert ScrubMemory(path, N1).load() == Remembered(Position(after=blob(1)), 5)
-    assert ScrubMemory(path, N2).load() == Remembered(Position(), None)
+    ScrubStateFile(path, N1).save(Position(after=blob(1)), 5)
+    assert ScrubStateFile(path, N1).load() == SavedScrubState(Position(after=blob(1)), 5)
+    assert ScrubStateFile(path, N2).load() == SavedScrubState(Position(), None)
 
 
 def test_small_replicas_share_a_job_and_large_ones_do_not() -> None:
@@ -730,7 +728,7 @@ def test_a_sector_that_cannot_be_read_is_damage(bed: Bed) -> None:
     assert "Input/output error" in checked.why
 
 
-def test_no_descriptors_are_no_damage(bed: Bed) -> None:
+def test_descriptor_shortage_is_not_corruption(bed: Bed) -> None:
     """A valid replica is not quarantined because the process has too many open files."""
     bed.run(bed.store(1, 20 * KIB))
     expected = Expected(blob_id=blob(1), size_bytes=20 * KIB, crc64=bytes(8))
@@ -739,7 +737,7 @@ def test_no_descriptors_are_no_damage(bed: Bed) -> None:
         check_replica(FailingDisk(on_open=errno.EMFILE), str(bed.directory), expected)
 
 
-def test_a_pass_on_request_says_what_ended_it(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_manual_pass_raises_the_original_error(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """On Python 3.11.2 (Debian 12), the error must not be wrapped in an ExceptionGroup."""
     bed.run(bed.store(1, 20 * KIB))
 

@@ -124,7 +124,7 @@ def _token(number: int) -> str:
     return f"{number:032x}"
 
 
-def test_a_copy_is_served_and_then_its_room_is_free(tmp_path: Path) -> None:
+def test_snapshot_is_deleted_after_it_is_served(tmp_path: Path) -> None:
     """The current catalog generation is served, and the file is deleted once it has been read."""
 
     async def run() -> None:
@@ -138,7 +138,7 @@ def test_a_copy_is_served_and_then_its_room_is_free(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
+def test_interrupted_snapshot_is_served_from_an_offset(tmp_path: Path) -> None:
     """Only one snapshot is written, and its remainder is read by offset."""
 
     async def run() -> None:
@@ -153,7 +153,7 @@ def test_a_copy_that_broke_off_goes_on_where_it_was(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> None:
+def test_new_fetch_replaces_the_members_previous_snapshot(tmp_path: Path) -> None:
     """A member that dies or is wiped in every fetch neither fills the disk nor locks itself out."""
 
     async def run() -> None:
@@ -172,7 +172,7 @@ def test_a_member_that_begins_anew_gives_its_last_copy_up(tmp_path: Path) -> Non
     asyncio.run(run())
 
 
-def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Path) -> None:
+def test_abandoned_snapshot_is_evicted_for_a_new_request(tmp_path: Path) -> None:
     """Two abandoned snapshots must not block all other members for ten minutes."""
 
     async def run() -> None:
@@ -189,7 +189,7 @@ def test_a_copy_that_was_given_up_makes_way_for_one_that_is_wanted(tmp_path: Pat
     asyncio.run(run())
 
 
-def test_copies_that_nobody_reads_go_after_a_while(tmp_path: Path) -> None:
+def test_unread_snapshots_expire(tmp_path: Path) -> None:
     """P18: a member that never returns uses no disk space."""
 
     async def run() -> None:
@@ -231,7 +231,7 @@ def test_a_token_is_a_token(tmp_path: Path, token: str) -> None:
     asyncio.run(run())
 
 
-def test_a_copy_leaves_the_floor_of_the_disk(
+def test_snapshot_leaves_the_minimum_free_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A snapshot leaves space for journal and catalog, but may use the reserve that blocks
@@ -332,7 +332,7 @@ def test_a_fetch_resumes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cuts: tuple[int, ...], offsets: list[int]
 ) -> None:
     """Bytes that have arrived are not requested again."""
-    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    monkeypatch.setattr(snapshot_transfer, "RETRY_PAUSE_S", 0.0)
     peers = FakePeers(*cuts)
     values = asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
 
@@ -342,7 +342,7 @@ def test_a_fetch_resumes(
 
 def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P14: no partial snapshot remains, and the next fetch removes a dead process's file."""
-    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    monkeypatch.setattr(snapshot_transfer, "RETRY_PAUSE_S", 0.0)
     directory = tmp_path / "incoming"
     directory.mkdir()
     (directory / "leftover").write_bytes(b"x")
@@ -359,7 +359,7 @@ def test_a_fetch_that_fails_leaves_nothing(tmp_path: Path, monkeypatch: pytest.M
     assert list(directory.iterdir()) == []
 
 
-def test_a_catalog_that_was_wiped_is_not_made_again(tmp_path: Path) -> None:
+def test_wiped_catalog_directory_is_not_recreated(tmp_path: Path) -> None:
     """P13: the next start would reject a non-empty data directory that has no identity."""
     wiped = tmp_path / "catalog"
     with pytest.raises(FileNotFoundError):
@@ -400,11 +400,11 @@ def test_a_cancelled_fetch_writes_into_no_other_file(
     assert (tmp_path / "other").read_bytes() == b""
 
 
-def test_who_has_no_room_does_not_have_copy_after_copy_made(
+def test_full_member_does_not_request_snapshots_repeatedly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the leader would write its whole catalog every few seconds for a full follower."""
-    monkeypatch.setattr(snapshot_transfer, "_PAUSE_S", 0.0)
+    monkeypatch.setattr(snapshot_transfer, "RETRY_PAUSE_S", 0.0)
     free, peers = FLOOR + len(COPY) - 1, FakePeers()
     monkeypatch.setattr(os, "statvfs", lambda _: _space(free))
     fetcher = _fetcher(tmp_path, peers)
@@ -422,7 +422,7 @@ def test_who_has_no_room_does_not_have_copy_after_copy_made(
 
 
 @pytest.mark.parametrize("side", ["served", "fetched"])
-def test_an_io_error_in_a_copy_ends_the_process(
+def test_io_error_in_a_snapshot_stops_the_process(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, side: str
 ) -> None:
     """P19: otherwise the transfer would be retried forever, and the disk never scrubbed."""
@@ -444,7 +444,7 @@ def test_an_io_error_in_a_copy_ends_the_process(
     assert stop.value.exit_code == EXIT_DISK
 
 
-def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
+def test_lmdb_io_error_is_recognized_by_its_message(tmp_path: Path) -> None:
     """LMDB's errors have no errno."""
 
     def copyfd(*_: object, **__: object) -> None:
@@ -455,7 +455,7 @@ def test_lmdb_tells_of_an_io_error_in_words(tmp_path: Path) -> None:
     assert raised.value.errno == errno.EIO
 
 
-def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
+def test_snapshot_is_verified_before_the_core_gets_it(tmp_path: Path) -> None:
     """A peer's corrupt record must not spread, and a truncated file may crash only a child
     process.
     """
@@ -477,7 +477,7 @@ def test_a_copy_is_read_in_full_before_the_core_gets_it(tmp_path: Path) -> None:
             asyncio.run(verify_in_child(tmp_path / "copy"))
 
 
-def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
+def test_operator_may_remove_the_snapshot_directory(tmp_path: Path) -> None:
     """An operator may remove it to free space. Serving snapshots and cleanup must keep working."""
 
     async def run() -> None:
@@ -490,7 +490,9 @@ def test_a_person_may_remove_the_directory_of_copies(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_copy_is_synced_while_it_is_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_is_synced_while_it_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One fsync of a whole snapshot can delay the leader's journal enough to cause an election."""
     synced = threading.Event()
     monkeypatch.setattr(os, "fdatasync", lambda _: synced.set())
@@ -502,7 +504,9 @@ def test_a_copy_is_synced_while_it_is_made(tmp_path: Path, monkeypatch: pytest.M
     copy_environment(cast(Any, SimpleNamespace(copyfd=copyfd)), tmp_path / "copy")
 
 
-def test_a_copy_is_synced_while_it_comes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_is_synced_while_it_is_downloaded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sizes: list[int] = []
     monkeypatch.setattr(snapshot_transfer, "COPY_SYNC_BYTES", 1_000_000)
     monkeypatch.setattr(os, "fdatasync", lambda file: sizes.append(os.fstat(file).st_size))
