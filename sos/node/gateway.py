@@ -44,7 +44,6 @@ from sos.node.gateway_jobs import open_jobs as open_jobs  # moved
 from sos.node.gateway_jobs import run_in_background
 from sos.node.gateway_services import Edges as Edges  # moved
 from sos.node.gateway_services import Gateway as Gateway  # moved
-from sos.node.gateway_services import UseCases as UseCases  # moved
 from sos.node.gateway_services import memory_sizes, open_app
 from sos.node.gateway_services import open_gateway as open_gateway  # moved
 from sos.node.gateway_services import open_use_cases as open_use_cases  # moved
@@ -52,6 +51,7 @@ from sos.node.inheritance import Inheritance, receive
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.routing.target import S3Settings
+from sos.service.services import Services as UseCases  # moved  # noqa: F401
 from sos.workers.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")

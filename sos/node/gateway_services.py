@@ -45,14 +45,11 @@ from sos.s3.handlers import Handlers
 from sos.s3.http.upload_admission import Intake
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.routing.target import S3Settings
-from sos.service.bodies import BodyStore
-from sos.service.buckets import BucketService
 from sos.service.catalog_client import CatalogAccess
-from sos.service.multipart import UploadService
-from sos.service.objects import ObjectService
 from sos.service.peer_fallback import Elsewhere
 from sos.service.peers import MemberAddresses
 from sos.service.server_side_copy import Copier
+from sos.service.services import Services
 from sos.workers.replica_reports import HolderNotices
 from sos.workers.resync_pull import Puller
 from sos.workers.snapshot_transfer import SnapshotServer
@@ -97,15 +94,6 @@ class Gateway:
     @property
     def clock(self) -> Clock:
         return self.edges.clock
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UseCases:
-    """What S3 requests are answered with."""
-
-    buckets: BucketService
-    objects: ObjectService
-    uploads: UploadService
 
 
 def memory_sizes(config: Config) -> MemorySizes:
@@ -255,13 +243,10 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
     """Let the S3 port serve requests."""
     executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
-    cases = open_use_cases(gateway, stack, executor)
+    services = open_use_cases(gateway, stack, executor)
     gate = Gate(gateway.access, settings=settings, clock=gateway.clock)
     handlers = Handlers(
-        access=gateway.access,
-        buckets=cases.buckets,
-        objects=cases.objects,
-        uploads=cases.uploads,
+        services=services,
         gate=gate,
         settings=settings,
         clock=gateway.clock,
@@ -271,7 +256,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
     app.probes.open(gateway.access)
 
 
-def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> UseCases:
+def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Buckets, objects and uploads; ``executor`` computes the checksums of copies."""
     clock, ids = gateway.clock, gateway.edges.ids
     writer = BlobWriter(
@@ -284,30 +269,15 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         room=UploadRoom(memory_sizes(gateway.config).uploads),
     )
     stack.push_async_callback(writer.close)
-    bodies = BodyStore(
+    services = Services.build(
         gateway.access,
         members=gateway.members,
-        writer=writer,
-        reader=gateway.blob_reader,
-        ids=ids,
-    )
-    copier = Copier(new_hasher, executor, memory_sizes(gateway.config).uploads)
-    objects = ObjectService(
-        gateway.access,
-        bodies=bodies,
-        copier=copier,
-        members=gateway.members,
-        reader=gateway.blob_reader,
-        clock=clock,
-        elsewhere=gateway.elsewhere,
-    )
-    uploads = UploadService(
-        gateway.access,
-        bodies=bodies,
-        copier=copier,
-        objects=objects,
+        blob_writer=writer,
+        blob_reader=gateway.blob_reader,
+        copier=Copier(new_hasher, executor, memory_sizes(gateway.config).uploads),
         clock=clock,
         ids=ids,
+        fallback=gateway.elsewhere,
     )
-    gateway.elsewhere.serve(gateway.peer_server, objects)
-    return UseCases(buckets=BucketService(gateway.access, clock), objects=objects, uploads=uploads)
+    gateway.elsewhere.serve(gateway.peer_server, services.reader, services.sessions)
+    return services

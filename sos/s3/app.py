@@ -36,8 +36,7 @@ from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
-from sos.s3.routing.target import Kind, host_bucket, may_name_bucket, parse_target
-from sos.service.catalog_client import ADMISSION, SERVED_INDEX
+from sos.s3.routing.target import host_bucket, may_name_bucket, parse_target
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -45,7 +44,8 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
     from sos.base.telemetry import Metrics
     from sos.s3.auth.authenticate import Gate
-    from sos.s3.exchange import Client, RawBody
+    from sos.s3.client import Client
+    from sos.s3.exchange import RawBody
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireError, WireHead
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 _TLS_COPIES: Final = 3
 _TLS_BYTES_MAX: Final = 2 * MIB
 # A refused HEAD has no document to name the region (S3 API: HeadBucket).
-_ABOUT_REGION: Final = (400, 403)
+_STATUSES_WITH_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 # AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
 _WAIT_FOR_START: Final = (("x-amz-retry-after", "3000"),)
@@ -87,10 +87,10 @@ class S3App:
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
-        self._gate: Gate | None = None
+        self._authenticator: Gate | None = None
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
-        self._cors: CrossOrigin | None = None
-        self._forms: Forms | None = None
+        self._cors: CorsHandler | None = None
+        self._forms: FormHandler | None = None
         self._settings = settings
         self._ids = RequestIds(ids)
         self._sender = AnswerSender(streamed_bytes_max)
@@ -106,14 +106,14 @@ class S3App:
 
     def open(
         self,
-        gate: Gate,
+        authenticator: Gate,
         dispatch: Callable[[Exchange], Awaitable[Response]],
         *,
-        cors: CrossOrigin,
-        forms: Forms,
+        cors: CorsHandler,
+        forms: FormHandler,
     ) -> None:
         """The cluster is formed: admit requests by ``gate`` and run them by ``dispatch``."""
-        self._gate = gate
+        self._authenticator = authenticator
         self._dispatch = dispatch
         self._cors = cors
         self._forms = forms
@@ -126,12 +126,13 @@ class S3App:
             started = time.perf_counter()
             record = RequestRecord(connection)
             body_start: int | None = None  # in the bytes written to the connection
-            SERVED_INDEX.set(0)
-            ADMISSION.set(None)  # of the request before, on this connection
             try:
                 response = await self._respond(wire, body, connection, request_id, record)
                 if record.cors and wire.method != "OPTIONS":
                     response = response._replace(headers=[*response.headers, *record.cors])
+                if self._shows_index and record.session and (index := record.session.served_index):
+                    headers = [*response.headers, ("x-sos-index", str(index))]
+                    response = response._replace(headers=headers)
                 head = self._render(response, request_id, closes=connection.answer_closes())
                 body_start = connection.written_bytes + len(head)
                 await self._send(head, response, wire.method, connection)
@@ -162,20 +163,20 @@ class S3App:
 
     def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
         """Answer what is no request. Never raises."""
-        refusal: S3Error
+        failure: S3Error
         if isinstance(error, BodyIdle):
-            refusal = RequestTimeout(close=True)
+            failure = RequestTimeout(close=True)
         elif error.too_large:
-            refusal = RequestHeaderSectionTooLarge("8192", close=True)
+            failure = RequestHeaderSectionTooLarge("8192", close=True)
         else:
-            refusal = BadRequest(
+            failure = BadRequest(
                 message=f"An error occurred when parsing the HTTP request: {error}"
             )
         connection.close_after_answer()
         request_id = self._ids.next()
-        response = self._error_response(refusal, "", request_id)
+        response = self._error_response(failure, "", request_id)
         connection.write(self._render(response, request_id, closes=True) + response.body)
-        self._requests.add(1, "None", str(refusal.status))
+        self._requests.add(1, "None", str(failure.status))
 
     def count_refused(self) -> None:
         """A connection had no place: 503, before its request was read."""
@@ -194,39 +195,39 @@ class S3App:
         try:
             return await self._serve(wire, body, record)
         except S3Error as error:
-            refusal = error
+            failure = error
         except Unavailable as error:
             log.debug("s3.request.unavailable", reason=str(error))
-            refusal = unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
+            failure = unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
         except NotAllowed as error:
-            refusal = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
+            failure = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
         except OutcomeUnknown as error:
             log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
-            refusal = InternalError()
+            failure = InternalError()
         except Corruption as error:
             log.error("s3.object.damaged", resource=record.resource, reason=str(error))
-            refusal = InternalError()
+            failure = InternalError()
         except ClientGone:
             raise
         except MemoryError:
             log.error("s3.request.memory", operation=record.operation)
             # of a read it is certain that it changed nothing
             is_read = wire.method in ("GET", "HEAD")
-            refusal = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
+            failure = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
         except Exception as error:  # noqa: BLE001 - our bug: the client gets a 500 with the request id
             log.error(
                 "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
             )
-            refusal = InternalError()
-        record.error_code = refusal.code
-        if refusal.close:
+            failure = InternalError()
+        record.error_code = failure.code
+        if failure.close:
             connection.close_after_answer()
-        response = self._error_response(refusal, record.resource, request_id)
-        if wire.method == "HEAD" and refusal.status in _ABOUT_REGION:
+        response = self._error_response(failure, record.resource, request_id)
+        if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
         # Its traceback has this frame: a cycle, in which the request's bytes would stay.
-        del refusal
+        del failure
         return response
 
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
@@ -240,12 +241,14 @@ class S3App:
             if origin is not None:
                 record.address, record.scheme = origin
                 record.tls_version = ""  # the connection's version is that of the proxy
-        if self._gate is not None and may_name_bucket(host := head.headers.get("host", "")):
+        if self._authenticator is not None and may_name_bucket(
+            host := head.headers.get("host", "")
+        ):
             body.is_held_back = True
             await self._check_host(host)
         target = parse_target(head, self._settings)
-        record.operation, record.bucket, record.key = target.kind.value, target.bucket, target.key
-        if self._gate is None or self._dispatch is None:
+        record.operation, record.bucket, record.key = target.label, target.bucket, target.key
+        if self._authenticator is None or self._dispatch is None:
             # Ends the connection: behind a balancer the next attempt may reach a node that serves.
             raise ServiceUnavailable(
                 message="This node is starting, or its cluster is not formed yet.",
@@ -255,12 +258,12 @@ class S3App:
         body.is_held_back = True  # until it has its room
         if "origin" in head.headers and self._cors is not None:
             record.cors = await self._cors.cors_headers(head, target)
-            if target.kind is Kind.PREFLIGHT:
+            if target.is_preflight:
                 return await self._cors.preflight(head, target)
-        if target.kind is Kind.POST_OBJECT and self._forms is not None:
+        if target.is_form_upload and self._forms is not None:
             # Not counted before it has proved anything: strangers would hold the room by stalling.
-            store = await self._forms.admit(head, target, body, record)
-            ahead_bytes = self._take_room(body)
+            store = await self._forms.authorize_form(head, target, body, record)
+            ahead_bytes = self._reserve_tls_memory(body)
             try:
                 return await store()
             finally:
@@ -268,9 +271,9 @@ class S3App:
         raw_body: RawBody = body
         if self._settings.minio_compat and lacks_payload_hash(head):
             head, raw_body = await add_payload_hash(head, body)
-        ahead_bytes = self._take_room(body)
+        ahead_bytes = self._reserve_tls_memory(body)
         try:
-            verified, key = await self._gate.admit(head, target)
+            verified, key = await self._authenticator.authenticate(head, target)
             if verified.access_key != ANONYMOUS:
                 record.note_access_key(verified.access_key, is_verified=True)
             return await self._dispatch(
@@ -301,7 +304,7 @@ class S3App:
                 close=True,
             )
 
-    def _take_room(self, body: RequestBody) -> int:
+    def _reserve_tls_memory(self, body: RequestBody) -> int:
         """For what TLS reads ahead of ``body`` from now on; the caller gives so many bytes back. Raises: SlowDown."""
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
         if ahead_bytes > self._tls_bytes_left:
@@ -331,8 +334,6 @@ class S3App:
             )
         if closes:
             headers.append(("Connection", "close"))
-        if self._shows_index and (index := SERVED_INDEX.get()):
-            headers.append(("x-sos-index", str(index)))
         return render_head(response.status, headers, own_lines)
 
     async def _send(
@@ -371,15 +372,15 @@ def _tls_ahead_bytes(body: RequestBody) -> int:
     return 0 if coming <= QUEUE_BYTES_MAX else int(min(_TLS_COPIES * coming, _TLS_BYTES_MAX))
 
 
-class Forms(Protocol):
+class FormHandler(Protocol):
     """Browser forms, which prove themselves (``handlers.post.PostHandlers``)."""
 
-    async def admit(
+    async def authorize_form(
         self, head: RequestHead, target: Target, raw: RequestBody, client: Client
     ) -> Callable[[], Awaitable[Response]]: ...
 
 
-class CrossOrigin(Protocol):
+class CorsHandler(Protocol):
     """What browsers are told (``handlers.settings.SettingHandlers``)."""
 
     async def preflight(self, head: RequestHead, target: Target) -> Response: ...

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import base64
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from sos.s3.client import Client as Client  # moved
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
 
     from sos.base.clock import IdSource
     from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+    from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.auth.sigv4 import Verified
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
+    from sos.service.session import CatalogSession
 
 XML = ("Content-Type", "application/xml")
 
@@ -46,38 +51,14 @@ class RawBody(Protocol):
         ...
 
 
-class Client(Protocol):
-    """The sender of one request: the peer of the connection, or whom a trusted proxy names."""
+@dataclass(slots=True)
+class Exchange:
+    """An authenticated or anonymous request, as a handler sees it.
 
-    key: str  # the object key for the request log; the handler of a form sets it
-
-    @property
-    def address(self) -> str:
-        """The IP address; empty if a trusted proxy withholds it."""
-        ...
-
-    @property
-    def tls_version(self) -> str:
-        """As in ``1.3``; empty without TLS, and behind a trusted proxy."""
-        ...
-
-    @property
-    def scheme(self) -> str:
-        """The scheme that the client used: ``http`` or ``https``."""
-        ...
-
-    def note_admitted(self) -> None:
-        """A request of its was signed, or was allowed without a signature: it is no stranger any more."""
-        ...
-
-    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
-        """Record the access key for the request log, and whether its signature was verified."""
-        ...
-
-
-class Exchange(NamedTuple):
-    """One request whose sender is known, or is known to be nobody. Only the gate makes one, so no handler is reached
-    around it."""
+    ``session`` and ``authorization`` do not exist until ``Authorizer.begin`` sets them, so a
+    handler that is reached without authorization fails at its first use of the catalog.
+    ListBuckets and CreateBucket get a session but no ``authorization``.
+    """
 
     head: RequestHead
     target: Target
@@ -86,7 +67,9 @@ class Exchange(NamedTuple):
     key: AccessKeyRecord
     raw_body: RawBody
     client: Client
-    is_memory_short: Callable[[], bool]  # of the gateway
+    is_memory_short: Callable[[], bool]  # whether the gateway is low on memory
+    session: CatalogSession = field(init=False, repr=False)
+    authorization: RequestAuthorization = field(init=False, repr=False)
 
 
 class Response(NamedTuple):

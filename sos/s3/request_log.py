@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireHead
+    from sos.service.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
 _TEXT_CHARS_MAX: Final = 256
@@ -49,6 +50,7 @@ class RequestRecord:
         "operation",
         "resource",
         "scheme",
+        "session",
         "tls_version",
     )
 
@@ -60,6 +62,7 @@ class RequestRecord:
         self.tls_version = connection.tls_version
         self.head: RequestHead | None = None
         self.cors: Sequence[tuple[str, str]] = ()
+        self.session: CatalogSession | None = None
         self.is_probe = False
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""
@@ -77,11 +80,11 @@ class RequestRecord:
         self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
     ) -> None:
         """Write the log line. Only a key whose signature was verified appears as ``access_key``."""
-        rare = {}
+        optional = {}
         if not self._access_key and (claim := self._claim()):
-            rare["claimed_access_key"] = claim
+            optional["claimed_access_key"] = claim
         if self.address != self._connection.address:
-            rare["proxy"] = self._connection.address
+            optional["proxy"] = self._connection.address
         log.info_soon(
             "s3.request.done",
             operation=self.operation,
@@ -97,7 +100,7 @@ class RequestRecord:
             bytes_sent=sent_bytes,
             error_code=self.error_code,
             user_agent=wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
-            **rare,
+            **optional,
         )
 
     def _claim(self) -> str:

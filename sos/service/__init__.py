@@ -1,13 +1,14 @@
-"""The use cases: the only layer that joins the catalog, the link to the core and the blob store.
+"""The services behind the S3 handlers. They join the catalog, the core and the blob store.
 
-Owns the order of effects: bytes durable on a write quorum, then one command; a read barrier, then a
-view. Promises: what it refuses it refuses from a view taken after a barrier that began after the call;
-an outcome is told only if it is known. Refuses to know HTTP, XML and S3's error codes.
+This layer owns the order of effects. A write makes its body durable on a write quorum and then
+proposes one command. A read passes a read barrier and then queries one catalog view. A request is
+rejected only on the evidence of the log or of a view taken after a barrier. The layer knows
+nothing of HTTP, XML or S3 error codes.
 
-    CatalogAccess(link, reader)            await .read(query) -> query(view), .peek(query)      access.py
-    BucketService(access, clock)           create, delete, find, list_all, list_keys            buckets.py
-    ObjectReader(access, ...)              find, open, read                                     reading.py
-    ObjectService(access, bodies, ...)     the same, and put, delete, delete_many, copy         objects.py
-    UploadService(access, bodies, ...)     multipart uploads                                    multipart.py
-Raises everywhere: Unavailable (certainly not applied), OutcomeUnknown (perhaps).
+Read ``session`` first: every service method takes a ``CatalogSession``, which authorizes each read
+and proposal. ``objects``, ``object_reader``, ``object_copy``, ``multipart`` and ``buckets`` hold
+the services, and ``services`` wires them together.
+
+Any method may raise ``Unavailable`` (certainly not applied), ``OutcomeUnknown`` (possibly applied)
+or ``NotAllowed``. See docs/internals/request-paths.md.
 """

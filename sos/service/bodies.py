@@ -1,6 +1,8 @@
-"""Bytes first, then one command that names them: what every upload shares, of objects and of parts (design 5).
+"""Stages the body of an object or part, so that a command can reference it.
 
-Blobs of a command that was certainly refused are dropped at once, after an unknown outcome never: the sweep decides then.
+A small body travels inside the command. A larger one is first written as a blob to a write quorum.
+That blob is dropped only if its command was certainly rejected. After an unknown outcome it stays,
+and garbage collection decides. See docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations
@@ -22,106 +24,152 @@ from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
 from sos.catalog.schema.results import Rejection
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable
 
     from sos.base.clock import IdSource
     from sos.blob.fanout import WrittenBlob
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader, BlobStream
-    from sos.catalog.schema.model import Body
+    from sos.catalog.schema.commands import Command
     from sos.catalog.schema.results import Result
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogLink
+    from sos.service.invocations import Attempt
     from sos.service.peers import MemberAddresses
     from sos.service.requests import UploadBody, UploadDigests
+    from sos.service.session import CatalogSession
 
     Buffer = bytes | memoryview
-    Propose = Callable[[Body | None, UploadDigests], Awaitable[Result]]
 
-# Needed for another attempt; or an object has it, whatever brought that about.
+# After the first rejection the blob is needed for the retry. After the second, an object uses it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
-_HOLDER_ATTEMPTS_MAX: Final = 4  # the member list changed under a write; more than once is rare
+_ATTEMPTS_MAX: Final = 4  # the membership rarely changes more than once during a write
+
+
+class StagedInline:
+    """A verified body that is small enough to travel in the command. ``body`` is None if empty."""
+
+    __slots__ = ("body", "digests")
+
+    def __init__(self, blob: BlobId, data: bytes, digests: UploadDigests) -> None:
+        self.body = InlineBody(blob=blob, data=data) if data else None
+        self.digests = digests
+
+    def commit(
+        self, session: CatalogSession, command: Command, attempt: Attempt | None = None
+    ) -> Awaitable[Result]:
+        """Propose the command that contains this body."""
+        return session.propose(command, attempt)
+
+    async def restage(self) -> bool:
+        """Return False, because an inline body has no replicas to write again."""
+        return False
+
+
+class StagedBlob:
+    """A verified body that is durable on a write quorum, and that no command references yet."""
+
+    def __init__(self, store: BodyStore, written: WrittenBlob, digests: UploadDigests) -> None:
+        self._store = store
+        self._attempts_left = _ATTEMPTS_MAX
+        self.written = written
+        self.digests = digests
+
+    @property
+    def body(self) -> BlobBody:
+        """The reference to put into the command. It changes with each ``restage``."""
+        written = self.written
+        return BlobBody(
+            blob=written.blob_id,
+            size_bytes=written.size_bytes,
+            crc64=written.crc64,
+            holders=written.holders,
+        )
+
+    async def commit(
+        self, session: CatalogSession, command: Command, attempt: Attempt | None = None
+    ) -> Result:
+        """Propose the command that references the blob. Drop the blob if it certainly failed.
+
+        After HOLDERS_TOO_FEW the blob is kept, and the caller must call ``restage``.
+        """
+        try:
+            result = await session.propose(command, attempt)
+        except (Unavailable, NotAllowed):
+            await self._store.drop(self.written)
+            raise
+        if isinstance(result, Rejection) and result not in _KEEP_BLOB:
+            await self._store.drop(self.written)
+        return result
+
+    async def restage(self) -> bool:
+        """Replace the blob after HOLDERS_TOO_FEW. Return False if the attempts are used up.
+
+        The rejected blob is dropped in every case. Raises: Unavailable.
+        """
+        rejected = self.written
+        self._attempts_left -= 1
+        try:
+            if not self._attempts_left:
+                return False
+            self.written = await self._store.rewrite(rejected)
+            return True
+        finally:
+            await self._store.drop(rejected)
 
 
 class BodyStore:
-    """Makes uploaded bytes durable, and lets a command name them."""
+    """Receives uploaded bytes and makes them ready for a command."""
 
     def __init__(
         self,
-        access: CatalogAccess,
+        link: CatalogLink,
         *,
         members: MemberAddresses,
         writer: BlobWriter,
         reader: BlobReader,
         ids: IdSource,
     ) -> None:
-        self._access = access
+        self._link = link
         self._members = members
         self._writer = writer
         self._reader = reader
         self._ids = BlobIds(ids)
 
-    def check_room(self, *, for_blob: bool = False) -> None:
-        """For new rows of the catalog, or for a file, too. Raises: StorageFull."""
-        state = self._access.link.state
+    def check_space(self, *, for_blob: bool = False) -> None:
+        """Check for disk space for new catalog rows, or also for a blob. Raises: StorageFull."""
+        state = self._link.state
         if state.is_disk_low and (for_blob or not state.takes_rows):
             raise StorageFull("the disk is nearly full")
 
-    async def store(self, body: UploadBody, propose: Propose) -> Result:
-        """The result of ``propose``, called with the durable body. ``body``'s own errors pass through.
+    async def stage(self, upload: UploadBody) -> StagedInline | StagedBlob:
+        """Read and verify the whole upload, and write it to a write quorum unless it is small.
 
-        Raises: Unavailable, OutcomeUnknown.
+        Raises: Unavailable, and the errors of ``upload``.
         """
-        self.check_room()
-        expected = body.expected_bytes
+        self.check_space()
+        expected = upload.expected_bytes
         if expected is not None and expected <= INLINE_BYTES_MAX:
-            blob = self._ids.of_inline_body(self._access.link.applied_index)
-            return await self._store_inline(propose, blob, body, await body.read_whole())
+            blob = self._ids.of_inline_body(self._link.applied_index)
+            return StagedInline(blob, await upload.read_whole(), upload.digests())
         blob = self._new_blob_id()
-        async with aclosing(aiter(body)) as chunks:  # it may hold a turn, which others wait for
+        # The iterator may hold an upload slot that other requests wait for, so always close it.
+        async with aclosing(aiter(upload)) as chunks:
             if expected is not None:
-                return await self._store_blob(propose, blob, body, chunks)
+                return await self._stage_blob(blob, upload, chunks)
             head: list[Buffer] = []
             size = 0
             async for chunk in chunks:
                 head.append(chunk)
                 size += len(chunk)
                 if size > INLINE_BYTES_MAX:
-                    return await self._store_blob(propose, blob, body, _chain(head, chunks))
-            return await self._store_inline(propose, blob, body, b"".join(head))
+                    return await self._stage_blob(blob, upload, _chain(head, chunks))
+            return StagedInline(blob, b"".join(head), upload.digests())
 
-    async def _store_inline(
-        self, propose: Propose, blob: BlobId, body: UploadBody, data: bytes
-    ) -> Result:
-        return await propose(InlineBody(blob=blob, data=data) if data else None, body.digests())
+    async def rewrite(self, written: WrittenBlob) -> WrittenBlob:
+        """Write the same bytes as a new blob to a write quorum of the current members.
 
-    async def _store_blob(
-        self, propose: Propose, blob: BlobId, body: UploadBody, chunks: AsyncIterator[Buffer]
-    ) -> Result:
-        self.check_room(for_blob=True)
-        written = await self._write_blob(blob, chunks)
-        digests = body.digests()
-        for _ in range(_HOLDER_ATTEMPTS_MAX):
-            result = await self._propose_blob(propose, written, digests)
-            if result is not Rejection.HOLDERS_TOO_FEW:
-                return result
-            written = await self._write_again(written)
-        await self._drop(written)
-        return Rejection.HOLDERS_TOO_FEW
-
-    async def _write_blob(self, blob: BlobId, chunks: AsyncIterator[Buffer]) -> WrittenBlob:
-        members, quorum = self._members.staying(), self._access.link.state.write_quorum
-        try:
-            return await self._writer.write(chunks, blob_id=blob, members=members, quorum=quorum)
-        except NoMajority as error:
-            if self._members.staying() != members:
-                raise MembersChanged(f"the members changed meanwhile: {error}") from error
-            raise
-
-    async def _write_again(self, written: WrittenBlob) -> WrittenBlob:
-        """The same bytes on a write quorum of the members of now, as a new blob.
-
-        A new id and not more copies of the old one: whoever left the list in between cannot hold it.
-        Raises: Unavailable: certainly nothing was stored.
+        The new id ensures that no member that has left in the meantime holds the blob.
+        Raises: Unavailable.
         """
         try:
             stream = await self._reader.open(
@@ -134,32 +182,29 @@ class BodyStore:
                 return await self._write_blob(self._new_blob_id(), _as_bytes(stream))
         except Corruption as error:
             raise MembersChanged("the members that held the bytes are gone") from error
-        finally:
-            await self._drop(written)
 
-    async def _propose_blob(
-        self, propose: Propose, written: WrittenBlob, digests: UploadDigests
-    ) -> Result:
-        body = BlobBody(
-            blob=written.blob_id,
-            size_bytes=written.size_bytes,
-            crc64=written.crc64,
-            holders=written.holders,
-        )
-        try:
-            result = await propose(body, digests)
-        except (Unavailable, NotAllowed):
-            await self._drop(written)
-            raise
-        if isinstance(result, Rejection) and result not in _KEEP_BLOB:
-            await self._drop(written)
-        return result
-
-    async def _drop(self, written: WrittenBlob) -> None:
+    async def drop(self, written: WrittenBlob) -> None:
+        """Delete the replicas of a blob that no command can ever reference."""
         await self._writer.drop(written.blob_id, self._members.all())
 
+    async def _stage_blob(
+        self, blob: BlobId, upload: UploadBody, chunks: AsyncIterator[Buffer]
+    ) -> StagedBlob:
+        self.check_space(for_blob=True)
+        written = await self._write_blob(blob, chunks)
+        return StagedBlob(self, written, upload.digests())
+
+    async def _write_blob(self, blob: BlobId, chunks: AsyncIterator[Buffer]) -> WrittenBlob:
+        members, quorum = self._members.staying(), self._link.state.write_quorum
+        try:
+            return await self._writer.write(chunks, blob_id=blob, members=members, quorum=quorum)
+        except NoMajority as error:
+            if self._members.staying() != members:
+                raise MembersChanged(f"the members changed meanwhile: {error}") from error
+            raise
+
     def _new_blob_id(self) -> BlobId:
-        return self._ids.of_file(self._access.link.applied_index)
+        return self._ids.of_file(self._link.applied_index)
 
 
 async def _as_bytes(stream: BlobStream) -> AsyncIterator[bytes]:

@@ -19,18 +19,18 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
     from sos.catalog.schema.results import KeyPage, Result, VersionPage, VersionPosition
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.session import CatalogSession
 
 
 class BucketService:
     """Use cases about buckets."""
 
-    def __init__(self, access: CatalogAccess, clock: Clock) -> None:
-        self._access = access
+    def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
     async def create(
         self,
+        session: CatalogSession,
         access_key: AccessKeyId,
         bucket: str,
         settings: tuple[tuple[BucketSetting, bytes], ...] = (),
@@ -42,99 +42,114 @@ class BucketService:
             created_ms=self._clock.wall_ms(),
             settings=settings,
         )
-        return await self._access.propose(command)
+        return await session.propose(command)
 
-    async def delete(self, access_key: AccessKeyId, bucket: str) -> Result:
+    async def delete(self, session: CatalogSession, access_key: AccessKeyId, bucket: str) -> Result:
         """Delete ``bucket`` if it is empty, or the rejection."""
         command = DeleteBucket(access_key=access_key, bucket=bucket)
-        if self._access.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
+        if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
             # Only then: this takes the way back to an older release. While one runs, all go at once.
             with suppress(NotYet):
-                return await self._access.propose(replace(command, abandons_uploads=True))
-        return await self._access.propose(command)
+                return await session.propose(replace(command, abandons_uploads=True))
+        return await session.propose(command)
 
-    async def check(self, access_key: AccessKeyId, bucket: str) -> Rejection | None:
+    async def check(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str
+    ) -> Rejection | None:
         """Why any request about ``bucket`` would be refused now; None: go on."""
 
         def query(view: View) -> Rejection | None:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            found = self._access.lookups.bucket(view, bucket)
+            found = session.lookups.bucket(view, bucket)
             return Rejection.NO_SUCH_BUCKET if found is None else None
 
-        return await self._access.check(query)
+        return await session.check(query)
 
-    async def find(self, access_key: AccessKeyId, bucket: str) -> BucketRecord | Rejection:
+    async def find(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str
+    ) -> BucketRecord | Rejection:
         """The bucket's current record."""
 
         def query(view: View) -> BucketRecord | Rejection:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            return self._access.lookups.bucket(view, bucket) or Rejection.NO_SUCH_BUCKET
+            return session.lookups.bucket(view, bucket) or Rejection.NO_SUCH_BUCKET
 
-        return await self._access.read(query)
+        return await session.read(query)
 
-    async def list_all(self, access_key: AccessKeyId) -> list[BucketRecord] | Rejection:
+    async def list_all(
+        self, session: CatalogSession, access_key: AccessKeyId
+    ) -> list[BucketRecord] | Rejection:
         """Every bucket, by name in byte order."""
 
         def query(view: View) -> list[BucketRecord] | Rejection:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
             return view.buckets()
 
-        return await self._access.read(query)
+        return await session.read(query)
 
     async def set_versioning(
-        self, access_key: AccessKeyId, bucket: str, versioning: Versioning
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str, versioning: Versioning
     ) -> Result:
         """Enable or suspend versioning, or the rejection."""
-        return await self._access.propose(
+        return await session.propose(
             SetVersioning(access_key=access_key, bucket=bucket, versioning=versioning)
         )
 
     async def put_setting(
-        self, access_key: AccessKeyId, bucket: str, setting: BucketSetting, document: bytes | None
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        setting: BucketSetting,
+        document: bytes | None,
     ) -> Result:
         """Set (None: remove) a configuration document, or the rejection."""
-        return await self._access.propose(
+        return await session.propose(
             PutBucketSetting(
                 access_key=access_key, bucket=bucket, setting=setting, document=document
             )
         )
 
     async def find_setting(
-        self, access_key: AccessKeyId, bucket: str, setting: BucketSetting
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str, setting: BucketSetting
     ) -> bytes | Rejection | None:
         """A configuration document; None: not configured."""
 
         def query(view: View) -> bytes | Rejection | None:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            return self._setting(view, bucket, setting)
+            return self._setting(session, view, bucket, setting)
 
-        return await self._access.read(query)
+        return await session.read(query)
 
     async def find_accounts(
-        self, access_key: AccessKeyId, names: Set[str]
+        self, session: CatalogSession, access_key: AccessKeyId, names: Set[str]
     ) -> frozenset[str] | Rejection:
         """Those of ``names`` that are the canonical id or the number of an account, the root one too."""
 
         def query(view: View) -> frozenset[str] | Rejection:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
             root = AccountId(view.formation().owner_id)
             of_root = (root, account_number(root))
             return frozenset(name for name in names if name in of_root or _is_account(view, name))
 
-        return await self._access.read(query)
+        return await session.read(query)
 
-    async def find_setting_of(self, bucket: str, setting: BucketSetting) -> bytes | None:
+    async def find_setting_of(
+        self, session: CatalogSession, bucket: str, setting: BucketSetting
+    ) -> bytes | None:
         """As ``find_setting``, whoever asks; None also for a bucket that is not there."""
-        found = await self._access.read(lambda view: self._setting(view, bucket, setting))
+        found = await session.read(lambda view: self._setting(session, view, bucket, setting))
         return None if isinstance(found, Rejection) else found
 
-    def _setting(self, view: View, bucket: str, setting: BucketSetting) -> bytes | Rejection | None:
-        record = self._access.lookups.bucket(view, bucket)
+    def _setting(
+        self, session: CatalogSession, view: View, bucket: str, setting: BucketSetting
+    ) -> bytes | Rejection | None:
+        record = session.lookups.bucket(view, bucket)
         if record is None:
             return Rejection.NO_SUCH_BUCKET
         if not record.configured >> setting.value & 1:
@@ -143,6 +158,7 @@ class BucketService:
 
     async def list_versions(
         self,
+        session: CatalogSession,
         access_key: AccessKeyId,
         bucket: str,
         *,
@@ -154,19 +170,20 @@ class BucketService:
         """One page of the versions and common prefixes behind ``after``; one snapshot."""
 
         def query(view: View) -> VersionPage | Rejection:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            record = self._access.lookups.bucket(view, bucket)
+            record = session.lookups.bucket(view, bucket)
             if record is None:
                 return Rejection.NO_SUCH_BUCKET
             return view.list_versions(
                 record.bucket_id, prefix=prefix, delimiter=delimiter, after=after, limit=limit
             )
 
-        return await self._access.read(query)
+        return await session.read(query)
 
     async def list_keys(
         self,
+        session: CatalogSession,
         access_key: AccessKeyId,
         bucket: str,
         *,
@@ -183,9 +200,9 @@ class BucketService:
         """
 
         def query(view: View) -> KeyPage | Rejection:
-            if not self._access.lookups.may_ask(view, access_key):
+            if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            record = self._access.lookups.bucket(view, bucket)
+            record = session.lookups.bucket(view, bucket)
             if record is None:
                 return Rejection.NO_SUCH_BUCKET
             return view.list_keys(
@@ -198,7 +215,7 @@ class BucketService:
                 ends_inside=ends_inside,
             )
 
-        return await self._access.read(query)
+        return await session.read(query)
 
 
 def _has_only_many_uploads(bucket: BucketRecord | None) -> bool:

@@ -24,7 +24,7 @@ class Lookups:
         self._keys: dict[AccessKeyId, bool] = {}
         self._buckets: dict[str, BucketRecord | None] = {}
 
-    def may_ask(self, view: View, access_key: AccessKeyId) -> bool:
+    def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
         """Whether the key is valid in the view that answers the request (design 5.1)."""
         self._move_to(view)
         known = self._keys.get(access_key)

@@ -18,7 +18,7 @@ from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import PartFault, PartRefused, Rejection
 from sos.service import invocations
-from sos.service.object_reader import SOURCE_REJECTIONS, marker_refusal
+from sos.service.object_reader import SOURCE_REJECTIONS, marker_rejection
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import (
         AccessKeyId,
         BlobRecord,
-        Body,
         BucketRecord,
         Expiry,
         PartRecord,
@@ -37,7 +36,6 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result, UploadPage
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
-    from sos.service.catalog_client import CatalogAccess
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import (
         CompleteRequest,
@@ -46,12 +44,12 @@ if TYPE_CHECKING:
         PartCopyRequest,
         Target,
         UploadBody,
-        UploadDigests,
     )
     from sos.service.server_side_copy import Copier
+    from sos.service.session import CatalogSession
 
 T = TypeVar("T")
-_PARTS: Final = 256  # looked up at a time: others wait meanwhile
+_PARTS_PER_BATCH: Final = 256  # looked up at a time: others wait meanwhile
 
 
 class ListedParts(NamedTuple):
@@ -67,26 +65,24 @@ class UploadService:
 
     def __init__(
         self,
-        access: CatalogAccess,
         *,
         bodies: BodyStore,
         copier: Copier,
-        objects: ObjectReader,
+        reader: ObjectReader,
         clock: Clock,
         ids: IdSource,
     ) -> None:
-        self._access = access
         self._bodies = bodies
         self._copier = copier
-        self._objects = objects
+        self._reader = reader
         self._clock = clock
         self._ids = ids
 
-    async def create(self, request: CreateUploadRequest) -> Result:
+    async def create(self, session: CatalogSession, request: CreateUploadRequest) -> Result:
         """``UploadCreated``, or the rejection."""
-        self._bodies.check_room()
+        self._bodies.check_space()
         target = request.target
-        return await self._access.propose(
+        return await session.propose(
             CreateUpload(
                 access_key=target.access_key,
                 bucket=target.bucket,
@@ -101,16 +97,19 @@ class UploadService:
             )
         )
 
-    async def find(self, target: Target, upload: UploadId) -> UploadRecord | Rejection:
+    async def find(
+        self, session: CatalogSession, target: Target, upload: UploadId
+    ) -> UploadRecord | Rejection:
         """The upload into this key."""
 
         def query(view: View, bucket: BucketRecord) -> UploadRecord | Rejection:
             return _find(view, bucket, target, upload)
 
-        return await self._read(target.access_key, target.bucket, query)
+        return await self._read(session, target.access_key, target.bucket, query)
 
     async def put_part(
         self,
+        session: CatalogSession,
         target: Target,
         upload: UploadRecord,
         number: int,
@@ -122,52 +121,51 @@ class UploadService:
 
         Raises: Unavailable, OutcomeUnknown; ``body``'s own errors.
         """
-        wanted = whole_algorithm(upload)
-
-        async def propose(stored: Body | None, digests: UploadDigests) -> Result:
-            whole = None
-            if wanted is not None:
-                whole = digests.also or digests.checksum
-            return await self._access.propose(
-                UploadPart(
-                    access_key=target.access_key,
-                    bucket=target.bucket,
-                    key=target.key,
-                    upload=upload.upload,
-                    number=number,
-                    body=stored,
-                    md5=digests.md5,
-                    modified_ms=self._clock.wall_ms(),
-                    sent=digests.checksum if is_checksum_sent else None,
-                    whole=whole,
-                )
+        staged = await self._bodies.stage(body)
+        digests = staged.digests
+        whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
+        while True:
+            command = UploadPart(
+                access_key=target.access_key,
+                bucket=target.bucket,
+                key=target.key,
+                upload=upload.upload,
+                number=number,
+                body=staged.body,
+                md5=digests.md5,
+                modified_ms=self._clock.wall_ms(),
+                sent=digests.checksum if is_checksum_sent else None,
+                whole=whole,
             )
+            result = await staged.commit(session, command)
+            if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
+                return result
 
-        return await self._bodies.store(body, propose)
-
-    async def copy_part(self, request: PartCopyRequest, upload: UploadRecord) -> Result | Found:
+    async def copy_part(
+        self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord
+    ) -> Result | Found:
         """Store bytes of an object as a part; the source, when it is larger than a part, or than the range says.
 
         The bytes are those of one version: a part is not visible, so it makes no difference when it is written.
         """
-        self._bodies.check_room()
+        self._bodies.check_space()
         started = self._clock.monotonic()
         while self._clock.monotonic() - started < COMMIT_S_MAX:
-            found = await self._objects.find(request.source, with_body=True)
+            found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 return SOURCE_REJECTIONS.get(found, found)
             try:
-                return await self._copy_part(request, upload, found)
+                return await self._copy_part(session, request, upload, found)
             except Corruption:
-                if not await self._objects.was_replaced(request.source, found):
+                if not await self._reader.was_replaced(session, request.source, found):
                     raise
         return Rejection.SOURCE_CHANGED
 
     async def _copy_part(
-        self, request: PartCopyRequest, upload: UploadRecord, found: Found
+        self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord, found: Found
     ) -> Result | Found:
         if found.record.is_marker:
-            return marker_refusal(request.source)
+            return marker_rejection(request.source)
         condition = without_future(request.source_condition, self._clock.wall_ms())
         if not source_allows(condition, found.record):
             return Rejection.SOURCE_PRECONDITION_FAILED
@@ -179,10 +177,11 @@ class UploadService:
         assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
         async with (
             self._copier.turn(stop - start),
-            aclosing(self._objects.read(found, start, stop)) as chunks,
+            aclosing(self._reader.read(session, found, start, stop)) as chunks,
         ):
             body = self._copier.body(chunks, stop - start, algorithm)
             result = await self.put_part(
+                session,
                 request.target,
                 upload,
                 request.number,
@@ -193,14 +192,14 @@ class UploadService:
             return replace(result, source_version=found.record.version)
         return result
 
-    async def complete(self, request: CompleteRequest) -> Result:
+    async def complete(self, session: CatalogSession, request: CompleteRequest) -> Result:
         """``Stored``; or ``PartRefused`` or the rejection, and the upload is as it was."""
         target = request.target
-        lost = await self._find_lost(request)
+        lost = await self._find_lost(session, request)
         if lost is not None:
             return PartRefused(fault=PartFault.INVALID, number=lost)
         now_ms = self._clock.wall_ms()
-        return await self._access.propose(
+        return await session.propose(
             CompleteUpload(
                 access_key=target.access_key,
                 bucket=target.bucket,
@@ -216,20 +215,20 @@ class UploadService:
             invocations.of_complete(request, now_ms),
         )
 
-    async def _find_lost(self, request: CompleteRequest) -> int | None:
+    async def _find_lost(self, session: CatalogSession, request: CompleteRequest) -> int | None:
         """The first listed part that no member has any more: its client can still send it again."""
-        for start in range(0, len(request.parts), _PARTS):
+        for start in range(0, len(request.parts), _PARTS_PER_BATCH):
             if start:
                 await asyncio.sleep(0)
-            numbers = [part.number for part in request.parts[start : start + _PARTS]]
-            query = partial(self._unheld_of, upload=request.upload, numbers=numbers)
-            if self._access.peek(query):
-                for number, blob in (await self._access.read(query)).items():
-                    if await self._objects.is_lost(blob):
+            numbers = [part.number for part in request.parts[start : start + _PARTS_PER_BATCH]]
+            query = partial(self._parts_without_replicas, upload=request.upload, numbers=numbers)
+            if session.peek(query):
+                for number, blob in (await session.read(query)).items():
+                    if await self._reader.is_lost(blob):
                         return number
         return None
 
-    def _unheld_of(
+    def _parts_without_replicas(
         self, view: View, *, upload: UploadId, numbers: Sequence[int]
     ) -> dict[int, BlobRecord]:
         if view.upload(upload) is None:
@@ -237,13 +236,17 @@ class UploadService:
         found = {}
         for number in numbers:
             part = view.part(upload, number)
-            if part and not part.inline and (blob := self._objects.unheld(view, part.blob)):
+            if (
+                part
+                and not part.inline
+                and (blob := self._reader.record_if_no_replicas(view, part.blob))
+            ):
                 found[number] = blob
         return found
 
-    async def abort(self, target: Target, upload: UploadId) -> Result:
+    async def abort(self, session: CatalogSession, target: Target, upload: UploadId) -> Result:
         """Let go of the upload and its parts."""
-        return await self._access.propose(
+        return await session.propose(
             AbortUpload(
                 access_key=target.access_key,
                 bucket=target.bucket,
@@ -254,7 +257,7 @@ class UploadService:
         )
 
     async def list_parts(
-        self, target: Target, upload: UploadId, *, after: int, limit: int
+        self, session: CatalogSession, target: Target, upload: UploadId, *, after: int, limit: int
     ) -> ListedParts | Rejection:
         """The upload, and up to ``limit`` of its parts with numbers above ``after``."""
 
@@ -268,10 +271,11 @@ class UploadService:
                 expiry=first_abort(lifecycle(view, bucket), record.key, record.initiated_ms),
             )
 
-        return await self._read(target.access_key, target.bucket, query)
+        return await self._read(session, target.access_key, target.bucket, query)
 
     async def list_uploads(
         self,
+        session: CatalogSession,
         access_key: AccessKeyId,
         bucket: str,
         *,
@@ -293,23 +297,24 @@ class UploadService:
                 limit=limit,
             )
 
-        return await self._read(access_key, bucket, query)
+        return await self._read(session, access_key, bucket, query)
 
     async def _read(
         self,
+        session: CatalogSession,
         access_key: AccessKeyId,
         bucket: str,
         query: Callable[[View, BucketRecord], T | Rejection],
     ) -> T | Rejection:
-        lookups = self._access.lookups
+        lookups = session.lookups
 
         def in_bucket(view: View) -> T | Rejection:
-            if not lookups.may_ask(view, access_key):
+            if not lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
             record = lookups.bucket(view, bucket)
             return Rejection.NO_SUCH_BUCKET if record is None else query(view, record)
 
-        return await self._access.read(in_bucket)
+        return await session.read(in_bucket)
 
 
 def _find(

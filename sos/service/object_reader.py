@@ -5,7 +5,7 @@ Writes need them too: a copy reads its source, a part may be one.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.access_keys import account_of
@@ -17,9 +17,9 @@ from sos.catalog.schema.results import Rejection
 from sos.service.parts import (
     PartsStream,
     SourceStream,
-    copies_of,
     find_segments,
     find_span,
+    replica_locations,
 )
 from sos.service.requests import Found, Target
 from sos.service.server_side_copy import one_piece
@@ -37,64 +37,59 @@ if TYPE_CHECKING:
         UploadId,
     )
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
     from sos.service.parts import Segment
+    from sos.service.peer_fallback import Elsewhere
     from sos.service.peers import MemberAddresses
-
-
-class Finding(Protocol):
-    """Who finds a key when this node cannot: ``sos.service.peer_fallback``."""
-
-    async def find(
-        self, target: Target, *, with_body: bool, part_number: int | None
-    ) -> Found | Rejection: ...
-
-    async def find_segments(
-        self, manifest: UploadId, start: int, stop: int
-    ) -> list[Segment] | None: ...
+    from sos.service.session import CatalogSession
 
 
 class ObjectReader:
     """Use cases that change nothing."""
 
     def __init__(
-        self,
-        access: CatalogAccess,
-        *,
-        members: MemberAddresses,
-        reader: BlobReader,
-        elsewhere: Finding | None = None,
+        self, *, members: MemberAddresses, blobs: BlobReader, fallback: Elsewhere | None = None
     ) -> None:
-        """``elsewhere``: asked when this node's own rows are damaged."""
-        self._access = access
+        """``fallback`` reads from peers members when the local catalog is corrupt."""
         self._members = members
-        self._reader = reader
-        self._elsewhere = elsewhere
+        self._blobs = blobs
+        self._fallback = fallback
 
     async def find(
-        self, target: Target, *, with_body: bool, part_number: int | None = None
+        self,
+        session: CatalogSession,
+        target: Target,
+        *,
+        with_body: bool,
+        part_number: int | None = None,
     ) -> Found | Rejection:
         """The current version of a key, from one view after a barrier; from another member's, if it must be.
 
         ``part_number``: tell where that part lies.
         """
-        other = self._elsewhere
-        query = self._query(target, with_body=with_body, part_number=part_number)
-        if other is None:
-            return await self._access.read(query)
-        return await self._access.read(
+        peers = self._fallback
+        query = self._query(session, target, with_body=with_body, part_number=part_number)
+        if peers is None:
+            return await session.read(query)
+        return await session.read(
             query,
-            elsewhere=lambda: other.find(target, with_body=with_body, part_number=part_number),
+            fallback=lambda: peers.find(
+                session, target, with_body=with_body, part_number=part_number
+            ),
         )
 
-    async def find_here(
-        self, target: Target, *, with_body: bool, part_number: int | None = None
+    async def find_local(
+        self,
+        session: CatalogSession,
+        target: Target,
+        *,
+        with_body: bool,
+        part_number: int | None = None,
     ) -> Found | Rejection:
         """As ``find``, from this node's own catalog or not at all, for another node's request.
 
         That node may judge it no more, so this answers only where nothing but the owner's key counts.
         """
-        answer = self._query(target, with_body=with_body, part_number=part_number)
+        answer = self._query(session, target, with_body=with_body, part_number=part_number)
 
         def query(view: View) -> Found | Rejection:
             account, bucket = account_of(view, target.access_key), view.bucket(target.bucket)
@@ -102,15 +97,20 @@ class ObjectReader:
                 return Rejection.ACCESS_CHANGED
             return answer(view)
 
-        return await self._access.read(query)
+        return await session.read(query)
 
     def _query(
-        self, target: Target, *, with_body: bool, part_number: int | None = None
+        self,
+        session: CatalogSession,
+        target: Target,
+        *,
+        with_body: bool,
+        part_number: int | None = None,
     ) -> Callable[[View], Found | Rejection]:
-        lookups = self._access.lookups
+        lookups = session.lookups
 
         def query(view: View) -> Found | Rejection:
-            if not lookups.may_ask(view, target.access_key):
+            if not lookups.is_valid_key(view, target.access_key):
                 return Rejection.INVALID_ACCESS_KEY
             bucket = lookups.bucket(view, target.bucket)
             if bucket is None:
@@ -118,7 +118,7 @@ class ObjectReader:
             record = find_record(view, bucket, target)
             if isinstance(record, Rejection):
                 return record
-            found = self._locate(view, record) if with_body else _unlocated(record)
+            found = self._locate(view, record) if with_body else _without_location(record)
             if bucket.versioning is not Versioning.NEVER:
                 found = found._replace(is_versioned=True)
             if has_lock(bucket):
@@ -148,27 +148,29 @@ class ObjectReader:
         holders = self._members.of(frozenset(blob.holders))
         return Found(record=record, data=None, crc64=blob.crc64, holders=holders)
 
-    def unheld(self, view: View, blob: BlobId | None) -> BlobRecord | None:
+    def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
         """Its row, if no member has a good copy as far as the catalog knows. For a blob in files, or None."""
         record = None if blob is None else view.blob_file(blob)
         return None if record is None or self._members.has_any(record.holders) else record
 
-    async def is_lost(self, unheld: BlobRecord) -> bool:
+    async def is_lost(self, record: BlobRecord) -> bool:
         """After `sos recover` the only copy may lie here, and not be reported yet. Raises: Unavailable."""
-        return not await self._reader.is_here(
-            blob_id=unheld.blob, size_bytes=unheld.size_bytes, crc64=unheld.crc64
+        return not await self._blobs.is_here(
+            blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
         )
 
-    async def open(self, found: Found, start: int, stop: int) -> BlobStream | PartsStream:
+    async def open(
+        self, session: CatalogSession, found: Found, start: int, stop: int
+    ) -> BlobStream | PartsStream:
         """The bytes ``[start, stop)`` of what is not in ``found``; the first block is verified when this returns.
 
         Raises: Unavailable: a holder could not be asked. Corruption: no holder has it, or has it whole.
         """
         record = found.record
         if record.manifest is not None:
-            return await self._open_parts(record.manifest, start, stop)
+            return await self._open_parts(session, record.manifest, start, stop)
         assert record.blob is not None
-        return await self._reader.open(
+        return await self._blobs.open(
             blob_id=record.blob,
             size_bytes=record.size_bytes,
             crc64=found.crc64,
@@ -177,21 +179,23 @@ class ObjectReader:
             stop=stop,
         )
 
-    async def was_replaced(self, target: Target, found: Found) -> bool:
+    async def was_replaced(self, session: CatalogSession, target: Target, found: Found) -> bool:
         """After a Corruption from ``open``: whether those bytes were only let go, for ``target`` names others by now, or none."""
-        now = await self.find(target, with_body=False)
+        now = await self.find(session, target, with_body=False)
         return isinstance(now, Rejection) or now.record.commit_index != found.record.commit_index
 
-    async def _open_parts(self, manifest: UploadId, start: int, stop: int) -> PartsStream:
-        segments = await self._find_segments(manifest, start, stop)
+    async def _open_parts(
+        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
+    ) -> PartsStream:
+        segments = await self._find_segments(session, manifest, start, stop)
         if segments is None:
             raise Corruption("the parts of the object are let go")
-        copies = copies_of(segments, self._members.of)
-        lost = {blob for blob, holders in copies if not holders}
-        stream = PartsStream(segments, self._open_segment, self._reader.pin(copies))
+        locations = replica_locations(segments, self._members.of)
+        lost = {blob for blob, holders in locations if not holders}
+        stream = PartsStream(segments, self._open_segment, self._blobs.pin(locations))
         try:
             for segment in segments[1:]:
-                # Known to be lost: unless bad copies have it, no answer begins.
+                # Known to be lost: unless bad locations have it, no answer begins.
                 if segment.blob in lost:
                     await (await self._open_segment(segment, 0)).close()
             await stream.begin()
@@ -201,24 +205,24 @@ class ObjectReader:
         return stream
 
     async def _find_segments(
-        self, manifest: UploadId, start: int, stop: int
+        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None:
-        other = self._elsewhere
+        peers = self._fallback
 
         def query(view: View) -> list[Segment] | None:
             return find_segments(view, manifest, start, stop)
 
-        if other is None:
-            return self._access.peek(query)
-        return await self._access.look(
-            query, elsewhere=lambda: other.find_segments(manifest, start, stop)
+        if peers is None:
+            return session.peek(query)
+        return await session.peek_or_repair(
+            query, lambda: peers.find_segments(manifest, start, stop)
         )
 
-    async def segments_here(
-        self, manifest: UploadId, start: int, stop: int
+    async def find_local_segments(
+        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None:
         """As ``parts.find_segments``, after a barrier, for another node's request."""
-        return await self._access.read(lambda view: find_segments(view, manifest, start, stop))
+        return await session.read(lambda view: find_segments(view, manifest, start, stop))
 
     async def _open_segment(self, segment: Segment, position: int) -> SourceStream:
         """Raises: as ``open``."""
@@ -227,7 +231,7 @@ class ObjectReader:
             chunks = one_piece(segment.data[start : segment.stop])
             return SourceStream(chunks, chunks.aclose)
         assert segment.blob is not None
-        stream = await self._reader.open(
+        stream = await self._blobs.open(
             blob_id=segment.blob,
             size_bytes=segment.size_bytes,
             crc64=segment.crc64,
@@ -237,21 +241,25 @@ class ObjectReader:
         )
         return SourceStream(stream, stream.aclose)
 
-    async def read(self, found: Found, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
+    async def read(
+        self, session: CatalogSession, found: Found, start: int, stop: int
+    ) -> AsyncGenerator[memoryview, None]:
         """The bytes ``[start, stop)``, wherever they are. Raises: as ``open``."""
         if found.data is not None:
             yield memoryview(found.data)[start:stop]
             return
-        async with await self.open(found, start, stop) as stream:
+        async with await self.open(session, found, start, stop) as stream:
             async for view in stream:
                 yield view
 
-    async def list_parts(self, found: Found, *, after: int, limit: int) -> list[PartRecord]:
+    async def list_parts(
+        self, session: CatalogSession, found: Found, *, after: int, limit: int
+    ) -> list[PartRecord]:
         """Up to ``limit`` parts of an object with numbers above ``after``; none of one that has no parts, or is gone."""
         manifest = found.record.manifest
         if manifest is None:
             return []
-        return self._access.peek(lambda view: [*view.parts(manifest, after, limit).values()])
+        return session.peek(lambda view: [*view.parts(manifest, after, limit).values()])
 
 
 def find_record(view: View, bucket: BucketRecord, target: Target) -> ObjectRecord | Rejection:
@@ -264,7 +272,7 @@ def find_record(view: View, bucket: BucketRecord, target: Target) -> ObjectRecor
     return view.version(bucket.bucket_id, target.key, version) or Rejection.NO_SUCH_VERSION
 
 
-def _unlocated(record: ObjectRecord) -> Found:
+def _without_location(record: ObjectRecord) -> Found:
     return Found(record=record, data=None, crc64=b"", holders=())
 
 
@@ -276,6 +284,6 @@ SOURCE_REJECTIONS: Final = {
 }
 
 
-def marker_refusal(source: Target) -> Rejection:
+def marker_rejection(source: Target) -> Rejection:
     """Why a delete marker cannot be copied: the key is absent, or it was named."""
     return Rejection.NO_SUCH_SOURCE_KEY if source.version is None else Rejection.SOURCE_IS_MARKER

@@ -155,7 +155,7 @@ class PartsStream:
             await current.close()
 
 
-def copies_of(
+def replica_locations(
     segments: Sequence[Segment], addresses: Callable[[frozenset[NodeId]], Sequence[PeerAddress]]
 ) -> list[tuple[BlobId, Sequence[PeerAddress]]]:
     """The blobs of ``segments`` and where their holders are."""

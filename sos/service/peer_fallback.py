@@ -1,6 +1,6 @@
 """A key's record and small body, or where its parts lie, from another member, when this node's own rows are damaged.
 
-The other member answers after a barrier of its own, which began after the request did: its answer is as current
+The other member handlers after a barrier of its own, which began after the request did: its answer is as current
 as this node's would have been. It speaks for one request; the node that found the damage reports it, and stops.
 Only for a rotten small body it need not: that row is fetched as it lies there, and put back (docs/decisions/0109).
 """
@@ -23,7 +23,6 @@ from sos.catalog.schema.keys import INLINE
 from sos.catalog.schema.model import AccessKeyId, Expiry, NodeId, UploadId
 from sos.catalog.schema.records import decode_object, encode_object, seal
 from sos.catalog.schema.results import Rejection
-from sos.service.catalog_client import SERVED_INDEX
 from sos.service.parts import PartSpan, Segment
 from sos.service.requests import Found, Target
 
@@ -34,74 +33,86 @@ if TYPE_CHECKING:
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.server import PeerServer
     from sos.service.peers import MemberAddresses
+    from sos.service.session import CatalogSession, SessionFactory
 
 ROUTE: Final = "/object"
-_VERSION_ROUTE: Final = "/object/version"  # an older release takes no longer question at ROUTE
+_VERSION_ROUTE: Final = "/object/version"  # an older release takes no longer request at ROUTE
 _PARTS_ROUTE: Final = "/object/parts"
 _ROW_ROUTE: Final = "/object/row"
 T = TypeVar("T")
 _ROW_KEY: Final = b"object"  # what the record is sealed under on its way
-_QUESTION_BYTES_MAX: Final = 16 * KIB
-_ANSWER_S_MAX: Final = 4.0  # it contains a barrier
+_REQUEST_BYTES_MAX: Final = 16 * KIB
+_RESPONSE_S_MAX: Final = 4.0  # it contains a barrier
 
 
-class Finder(Protocol):
-    """What answers other members: ``ObjectService``, of its own rows only."""
+class LocalReader(Protocol):
+    """What handlers other members: ``ObjectService``, of its own rows only."""
 
-    async def find_here(
-        self, target: Target, *, with_body: bool, part_number: int | None = None
+    async def find_local(
+        self,
+        session: CatalogSession,
+        target: Target,
+        *,
+        with_body: bool,
+        part_number: int | None = None,
     ) -> Found | Rejection: ...
 
-    async def segments_here(
-        self, manifest: UploadId, start: int, stop: int
+    async def find_local_segments(
+        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None: ...
 
 
 class Elsewhere:
-    """Asks the other members, and answers them."""
+    """Asks the other members, and handlers them."""
 
     def __init__(self, *, members: MemberAddresses, peers: PeerClient, self_id: NodeId) -> None:
         self._members = members
         self._peers = peers
         self._self_id = self_id
 
-    def serve(self, server: PeerServer, finder: Finder) -> None:
+    def serve(self, server: PeerServer, reader: LocalReader, sessions: SessionFactory) -> None:
         """Take questions of other gateways on the blob port."""
 
-        async def about_key(question: bytes) -> list[Any]:
-            access_key, bucket, key, with_body = unpack(question)
+        async def serve_key(request: bytes) -> list[Any]:
+            access_key, bucket, key, with_body = unpack(request)
             target = Target(access_key=AccessKeyId(access_key), bucket=bucket, key=key)
-            return _found_fields(await finder.find_here(target, with_body=with_body))
+            session = sessions.internal()
+            found = await reader.find_local(session, target, with_body=with_body)
+            return _encode_found(found, session.served_index)
 
-        async def about_version(question: bytes) -> list[Any]:
-            access_key, bucket, key, with_body, version, part_number = unpack(question)
+        async def serve_version(request: bytes) -> list[Any]:
+            access_key, bucket, key, with_body, version, part_number = unpack(request)
             target = Target(
                 access_key=AccessKeyId(access_key), bucket=bucket, key=key, version=version
             )
-            found = await finder.find_here(target, with_body=with_body, part_number=part_number)
+            session = sessions.internal()
+            found = await reader.find_local(
+                session, target, with_body=with_body, part_number=part_number
+            )
             return [
-                _found_fields(found),
-                None if isinstance(found, Rejection) else _span_fields(found.span),
+                _encode_found(found, session.served_index),
+                None if isinstance(found, Rejection) else _encode_span(found.span),
             ]
 
-        async def about_parts(question: bytes) -> list[Any]:
-            manifest, start, stop = unpack(question)
-            return [await finder.segments_here(UploadId(manifest), start, stop)]
+        async def serve_parts(request: bytes) -> list[Any]:
+            manifest, start, stop = unpack(request)
+            session = sessions.internal()
+            return [await reader.find_local_segments(session, UploadId(manifest), start, stop)]
 
-        answers = {ROUTE: about_key, _VERSION_ROUTE: about_version, _PARTS_ROUTE: about_parts}
-        for route, answer in answers.items():
-            server.add_route("POST", route, partial(_answer, answer))
+        handlers = {ROUTE: serve_key, _VERSION_ROUTE: serve_version, _PARTS_ROUTE: serve_parts}
+        for route, handler in handlers.items():
+            server.add_route("POST", route, partial(_serve_request, handler))
 
     def serve_rows(self, server: PeerServer, stored: Callable[[bytes], bytes | None]) -> None:
         """``stored``: as ``View.stored``. Unchecked, or two members with the same rotten row would wait for each other."""
 
-        async def about_row(question: bytes) -> list[Any]:
-            (row_key,) = unpack(question)
+        async def serve_row(request: bytes) -> list[Any]:
+            (row_key,) = unpack(request)
             if not (type(row_key) is bytes and row_key.startswith(INLINE)):
-                raise ValueError("no small body")
+                raise ValueError("the row is not an inline body")
             return [stored(row_key)]
 
-        server.add_route("POST", _ROW_ROUTE, partial(_answer, about_row))
+        server.add_route("POST", _ROW_ROUTE, partial(_serve_request, serve_row))
 
     async def find_original(self, bad: BadRow) -> bytes:
         """The value that a small body's row had before it rotted. Raises: Unavailable."""
@@ -109,34 +120,38 @@ class Elsewhere:
         def original(fields: list[Any]) -> bytes:
             (offered,) = fields
             if offered is None or not is_original(bad.row_key, rotten=bad.value, offered=offered):
-                raise Corruption("it has no row that fits")
+                raise Corruption("the peer has no matching row")
             return bytes(offered)
 
-        return await self._ask(_ROW_ROUTE, [bad.row_key], original)
+        return await self._call_any_member(_ROW_ROUTE, [bad.row_key], original)
 
     async def find(
-        self, target: Target, *, with_body: bool, part_number: int | None
+        self, session: CatalogSession, target: Target, *, with_body: bool, part_number: int | None
     ) -> Found | Rejection:
         """What the first member says that can. Raises: Unavailable."""
-        question = [target.access_key, target.bucket, target.key, with_body]
+        request = [target.access_key, target.bucket, target.key, with_body]
         if target.version is None and part_number is None:
-            return await self._ask(ROUTE, question, self._found)
+            return await self._call_any_member(ROUTE, request, partial(self._decode_found, session))
         more = [target.version, part_number]
-        return await self._ask(_VERSION_ROUTE, [*question, *more], self._found_with_span)
+        return await self._call_any_member(
+            _VERSION_ROUTE, [*request, *more], partial(self._decode_found_with_span, session)
+        )
 
     async def find_segments(
         self, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None:
         """The same about the parts of an object (``parts.find_segments``). Raises: Unavailable."""
-        return await self._ask(_PARTS_ROUTE, [manifest, start, stop], _segments)
+        return await self._call_any_member(_PARTS_ROUTE, [manifest, start, stop], _decode_segments)
 
-    async def _ask(self, route: str, question: list[Any], decode: Callable[[list[Any]], T]) -> T:
+    async def _call_any_member(
+        self, route: str, request: list[Any], decode: Callable[[list[Any]], T]
+    ) -> T:
         others = [member for member in self._members.all() if member.node != self._self_id]
         others.sort(key=lambda member: self._peers.is_suspect(member.node))
         for member in others:
             try:
                 async with self._peers.call(
-                    member, "POST", route, body=pack(question), answer_s_max=_ANSWER_S_MAX
+                    member, "POST", route, body=pack(request), answer_s_max=_RESPONSE_S_MAX
                 ) as answer:
                     data = b"".join([bytes(piece) async for piece, _ in answer.body()])
                 found = decode(items(unpack(data)))
@@ -147,18 +162,20 @@ class Elsewhere:
             return found
         raise NodeUnavailable("the catalog of this node is damaged, and no other member answered")
 
-    def _found_with_span(self, fields: list[Any]) -> Found | Rejection:
-        """Raises: as ``_found``."""
-        about_key, span = fields
-        found = self._found(about_key)
+    def _decode_found_with_span(
+        self, session: CatalogSession, fields: list[Any]
+    ) -> Found | Rejection:
+        """Raises: as ``_decode_found``."""
+        key_fields, span = fields
+        found = self._decode_found(session, key_fields)
         if span is None or isinstance(found, Rejection):
             return found
-        return found._replace(span=_span(span))
+        return found._replace(span=_decode_span(span))
 
-    def _found(self, fields: list[Any]) -> Found | Rejection:
+    def _decode_found(self, session: CatalogSession, fields: list[Any]) -> Found | Rejection:
         """Raises: ValueError, TypeError, Corruption."""
-        index, rejection, record, body, crc64, holders, *about_bucket = fields
-        SERVED_INDEX.set(index)
+        index, rejection, record, body, crc64, holders, *bucket_fields = fields
+        session.served_index = index
         if rejection is not None:
             return Rejection(rejection)
         found = Found(
@@ -167,9 +184,9 @@ class Elsewhere:
             crc64=crc64,
             holders=self._members.of(frozenset(map(NodeId, holders))),
         )
-        if not about_bucket:
+        if not bucket_fields:
             return found
-        ((is_versioned, has_lock, expiry),) = about_bucket
+        ((is_versioned, has_lock, expiry),) = bucket_fields
         return found._replace(
             is_versioned=is_versioned,
             has_lock=has_lock,
@@ -177,17 +194,17 @@ class Elsewhere:
         )
 
 
-def _span_fields(span: PartSpan | None) -> list[Any] | None:
+def _encode_span(span: PartSpan | None) -> list[Any] | None:
     return None if span is None else [span.start, span.stop, checksum_fields(span.checksum)]
 
 
-def _span(fields: list[Any]) -> PartSpan:
+def _decode_span(fields: list[Any]) -> PartSpan:
     """Raises: ValueError, TypeError."""
     start, stop, checksum = fields
     return PartSpan(start, stop, None if checksum is None else checksum_from(checksum))
 
 
-def _segments(fields: list[Any]) -> list[Segment] | None:
+def _decode_segments(fields: list[Any]) -> list[Segment] | None:
     """Raises: ValueError, TypeError."""
     (found,) = fields
     if found is None:
@@ -196,28 +213,30 @@ def _segments(fields: list[Any]) -> list[Segment] | None:
     return [each._replace(holders=tuple(map(NodeId, each.holders))) for each in segments]
 
 
-def _found_fields(found: Found | Rejection) -> list[Any]:
+def _encode_found(found: Found | Rejection, served_index: int) -> list[Any]:
     if isinstance(found, Rejection):
-        return [SERVED_INDEX.get(), found.value, None, None, b"", []]
+        return [served_index, found.value, None, None, b"", []]
     record = seal(_ROW_KEY, encode_object(found.record))
     holders = [holder.node for holder in found.holders]
-    fields = [SERVED_INDEX.get(), None, record, found.data, found.crc64, holders]
-    about_bucket = (found.is_versioned, found.has_lock, found.expiry)
+    fields = [served_index, None, record, found.data, found.crc64, holders]
+    bucket_fields = (found.is_versioned, found.has_lock, found.expiry)
     # An older release reads the answer as long as it has nothing to say about the bucket.
-    return [*fields, about_bucket] if any(about_bucket) else fields
+    return [*fields, bucket_fields] if any(bucket_fields) else fields
 
 
-async def _answer(find: Callable[[bytes], Awaitable[list[Any]]], exchange: PeerExchange) -> None:
+async def _serve_request(
+    find: Callable[[bytes], Awaitable[list[Any]]], exchange: PeerExchange
+) -> None:
     exchange.accept()
     received = bytearray()
     async for piece, _ in exchange.body():
         received += piece
-        if len(received) > _QUESTION_BYTES_MAX:
-            await exchange.answer(Status.BAD_REQUEST, "too long a question")
+        if len(received) > _REQUEST_BYTES_MAX:
+            await exchange.answer(Status.BAD_REQUEST, "the request is too long")
             return
     try:
         fields = await find(bytes(received))
     except (ValueError, TypeError):
-        await exchange.answer(Status.BAD_REQUEST, "not a question about an object")
+        await exchange.answer(Status.BAD_REQUEST, "malformed object request")
         return
     await exchange.answer_body(one_piece(pack(fields)))

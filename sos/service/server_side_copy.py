@@ -41,7 +41,7 @@ class Copier:
         budget_bytes: int = GIB,
     ) -> None:
         """``budget_bytes``: for uploads in all; copies take up to half of it."""
-        self._turns = asyncio.Semaphore(max(1, budget_bytes // 2 // _COPY_BYTES))
+        self._slots = asyncio.Semaphore(max(1, budget_bytes // 2 // _COPY_BYTES))
         self._new_hash = new_hash
         self._executor = executor
 
@@ -53,13 +53,13 @@ class Copier:
             return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
-                await self._turns.acquire()
+                await self._slots.acquire()
         except TimeoutError as error:
             raise QueueFull("no memory is left for another copy") from error
         try:
             yield
         finally:
-            self._turns.release()
+            self._slots.release()
 
     def body(
         self, chunks: AsyncIterator[memoryview], size_bytes: int, algorithm: ChecksumAlgorithm

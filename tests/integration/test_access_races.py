@@ -172,7 +172,8 @@ def test_another_node_answers_only_for_owners(endpoint: Endpoint) -> None:
 
     def ask(key: str, bucket: str) -> object:
         target = Target(access_key=AccessKeyId(key), bucket=bucket, key="k")
-        return endpoint.start(endpoint.objects.find_here(target, with_body=True)).result(10)
+        reader, session = endpoint.services.reader, endpoint.services.sessions.internal()
+        return endpoint.start(reader.find_local(session, target, with_body=True)).result(10)
 
     assert isinstance(ask(ACCESS_KEY, "plain"), Found)
     for key, bucket in (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import pytest
 
@@ -12,11 +12,12 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
 from sos.catalog.schema.results import Done
 from sos.node.gateway import UseCases
-from sos.s3.access.authorizer import Admissions
+from sos.s3.access.authorize import RequestAuthorization, SharedState
 from sos.s3.access.bucket_settings import REMOVED
+from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
-from sos.s3.handlers.common import Cluster as Facts
 from sos.service.requests import Found, PutRequest, Target
+from sos.service.session import CatalogSession
 from tests.support.node_sim.clients import BUCKET, Body
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector
@@ -26,7 +27,7 @@ from tests.support.samples.catalog import PLAIN
 
 SECONDS: Final = 12.0  # of faults, on the virtual clock
 ANSWER_S: Final = 40.0
-TURNS_MIN: Final = 5
+ROUNDS_MIN: Final = 5
 OWNER: Final = AccessKeyRecord(
     access_key=AccessKeyId(ACCESS_KEY), secret_key="s", root=True, enabled=True, created_ms=1
 )
@@ -46,10 +47,10 @@ FAULTS: Final = frozenset(
         *("pause_gateway", "kill_node", "kill_core", "kill_gateway", "power_cut", "hand_over"),
     }
 )
-Ask = Callable[[UseCases], Coroutine[Any, Any, Any]]
+Ask = Callable[[UseCases, CatalogSession], Coroutine[Any, Any, Any]]
 
 
-class Someone:
+class FakeClient:
     """The other end of a connection, and what the judge knows of the cluster."""
 
     address = "10.0.0.1"
@@ -61,36 +62,37 @@ class Someone:
         pass
 
     @property
-    def facts(self) -> Someone:
+    def constants(self) -> FakeClient:
         return self
 
 
-class Play:
-    """An owner who opens the bucket, closes it, and then writes a secret; strangers who read and write all the time."""
+class Workload:
+    """An owner client opens the bucket, closes it, and then writes a secret; strangers client read and write all the time."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.seen: list[bytes] = []
-        self.refused = 0
-        self.turns = 0
-        self.is_on = True
+        self.denied = 0
+        self.rounds = 0
+        self.is_running = True
 
-    def as_key(self, key: AccessKeyRecord, method: str, target: str, ask: Ask) -> Ask:
+    def as_key(self, key: AccessKeyRecord, method: str, target: str, ask: Ask):
         """``ask`` as the S3 port runs it for a request of ``key``."""
 
-        async def judged(cases: UseCases) -> object:
-            who = Someone()
-            admissions = Admissions(cast("Facts", who), self.cluster.machines["n1"].clock)
+        async def authorized(cases: UseCases) -> object:
+            client = FakeClient()
+            shared = SharedState(client, self.cluster.machines["n1"].clock, RulesCache())
             headers = {"content-length": "0"} if method == "PUT" else {}
             operation = find_operation(method, target, headers)
-            proof = "" if key is ANONYMOUS_KEY else "REST-HEADER"
-            admissions.begin(key, operation, make_head(method, target, headers), who, proof)
-            return await ask(cases)
+            auth_type = "" if key is ANONYMOUS_KEY else "REST-HEADER"
+            head = make_head(method, target, headers)
+            authorization = RequestAuthorization(shared, key, operation, head, client, auth_type)
+            return await ask(cases, cases.sessions.for_request(authorization))
 
-        return judged
+        return authorized
 
     # --- the owner ----------------------------------------------------------------------------------
-    def surely(self, method: str, target: str, ask: Ask) -> Any:
+    def until_success(self, method: str, target: str, ask: Ask) -> Any:
         """Again and again, through any gateway, until it is answered with success."""
         world = self.cluster.world
         while True:
@@ -104,23 +106,25 @@ class Play:
     def configure(self, setting: BucketSetting, document: bytes | None) -> None:
         selector = "policy" if setting is BucketSetting.POLICY else "publicAccessBlock"
         method = "PUT" if document else "DELETE"
-        self.surely(
+        self.until_success(
             method,
             f"/{BUCKET}?{selector}",
-            lambda cases: cases.buckets.put_setting(OWNER.access_key, BUCKET, setting, document),
+            lambda cases, session: cases.buckets.put_setting(
+                session, OWNER.access_key, BUCKET, setting, document
+            ),
         )
 
     def write(self, data: bytes) -> None:
-        self.surely("PUT", f"/{BUCKET}/k", put(OWNER.access_key, data))
+        self.until_success("PUT", f"/{BUCKET}/k", put(OWNER.access_key, data))
 
     def read(self) -> bytes | None:
-        found = self.surely("GET", f"/{BUCKET}/k", get(OWNER.access_key))
+        found = self.until_success("GET", f"/{BUCKET}/k", get(OWNER.access_key))
         assert isinstance(found, Found)
         return found.data
 
-    def turn(self) -> None:
+    def run_round(self) -> None:
         """What is written between closing and opening again is the owner's alone."""
-        secret = b"secret %d" % self.turns
+        secret = b"secret %d" % self.rounds
         self.write(b"for all")
         self.configure(BucketSetting.POLICY, POLICY)
         self.cluster.world.run_for(0.1)
@@ -128,39 +132,45 @@ class Play:
         self.write(secret)
         for _ in range(3):
             self.cluster.world.run_for(0.05)
-            assert self.read() == secret, "written by somebody who may not any more"
-        self.turns += 1
+            assert self.read() == secret, "written by somebody client may not any more"
+        self.rounds += 1
 
     # --- strangers ------------------------------------------------------------------------------------
-    def disturb(self) -> None:
+    def send_anonymous_requests(self) -> None:
         world = self.cluster.world
-        if self.is_on:
-            world.at(world.load.uniform(0.005, 0.05), self.disturb)
+        if self.is_running:
+            world.at(world.load.uniform(0.005, 0.05), self.send_anonymous_requests)
         if not self.cluster.serving():
             return
         if world.load.random() < 0.6:
-            self.cluster.call(self.as_key(ANONYMOUS_KEY, "GET", f"/{BUCKET}/k", self._look))
+            self.cluster.call(
+                self.as_key(ANONYMOUS_KEY, "GET", f"/{BUCKET}/k", self._read_anonymously)
+            )
         else:
-            work = put(ANONYMOUS, b"by a stranger")
+            work = put(ANONYMOUS, b"anonymous")
             self.cluster.call(self.as_key(ANONYMOUS_KEY, "PUT", f"/{BUCKET}/k", work))
 
-    async def _look(self, cases: UseCases) -> None:
+    async def _read_anonymously(self, cases: UseCases, session: CatalogSession) -> None:
         try:
-            found = await get(ANONYMOUS)(cases)
+            found = await get(ANONYMOUS)(cases, session)
         except NotAllowed:
-            self.refused += 1
+            self.denied += 1
             return
         if isinstance(found, Found):
             self.seen.append(found.data or b"")
 
 
 def get(key: AccessKeyId) -> Ask:
-    return lambda cases: cases.objects.find(Target(key, BUCKET, "k"), with_body=True)
+    return lambda cases, session: cases.reader.find(
+        session, Target(key, BUCKET, "k"), with_body=True
+    )
 
 
 def put(key: AccessKeyId, data: bytes) -> Ask:
     request = PutRequest(Target(key, BUCKET, "k"), PLAIN)
-    return lambda cases: cases.objects.put(request, Body(data, 0.0, tells_length=True))
+    return lambda cases, session: cases.objects.put(
+        session, request, Body(data, 0.0, tells_length=True)
+    )
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -169,29 +179,31 @@ def test_access_changes_at_one_moment_for_all_nodes(seed: int) -> None:
     cluster = Cluster(seed, gateways=1)
     try:
         with listening(cluster):
-            _play(cluster, seed)
+            _run(cluster, seed)
     finally:
         cluster.close()
 
 
-def _play(cluster: Cluster, seed: int) -> None:
+def _run(cluster: Cluster, seed: int) -> None:
     world = cluster.world
     cluster.start()
     assert world.wait_for(cluster.is_serving, ANSWER_S)
-    made = cluster.call(lambda cases: cases.buckets.create(OWNER.access_key, BUCKET))
+    made = cluster.call(
+        lambda cases: cases.buckets.create(cases.sessions.internal(), OWNER.access_key, BUCKET)
+    )
     assert world.wait_for(lambda: bool(made), ANSWER_S)
-    play, injector = Play(cluster), Injector(cluster)
-    play.configure(BucketSetting.PUBLIC_ACCESS_BLOCK, REMOVED)
+    workload, injector = Workload(cluster), Injector(cluster)
+    workload.configure(BucketSetting.PUBLIC_ACCESS_BLOCK, REMOVED)
     begin = world.now
     for fault in draw_faults(seed, 3, SECONDS):
         if fault.kind in FAULTS:
             world.at(fault.at, lambda fault=fault: injector.inject(fault))  # type: ignore[misc]
     cluster.keep_up(lambda: world.process.uniform(0.1, 2.5))
-    play.disturb()
-    while world.now < begin + SECONDS or play.turns < TURNS_MIN:
-        play.turn()
-    play.is_on = False
+    workload.send_anonymous_requests()
+    while world.now < begin + SECONDS or workload.rounds < ROUNDS_MIN:
+        workload.run_round()
+    workload.is_running = False
     cluster.watch.check()
-    assert not [data for data in play.seen if data.startswith(b"secret")]
-    assert {b"for all", b"by a stranger"} <= set(play.seen), "the bucket was open now and then"
-    assert play.refused, "and closed"
+    assert not [data for data in workload.seen if data.startswith(b"secret")]
+    assert {b"for all", b"anonymous"} <= set(workload.seen), "the bucket was open now and then"
+    assert workload.denied, "and closed"

@@ -235,9 +235,13 @@ def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
     """Scenario 49: no object has it yet, and it stays listed until somebody aborts that upload."""
     target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)
     request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
-    upload = run.ask(lambda cases: cases.uploads.create(request)).upload
-    found = run.ask(lambda cases: cases.uploads.find(target, upload))
-    run.ask(lambda cases: cases.uploads.put_part(target, found, 1, body, is_checksum_sent=False))
+    upload = run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), request)).upload
+    found = run.ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, upload))
+    run.ask(
+        lambda cases: cases.uploads.put_part(
+            cases.sessions.internal(), target, found, 1, body, is_checksum_sent=False
+        )
+    )
     run.until(run.cluster.is_whole)
     assert run.machine.store is not None
     assert run.machine.member is not None

@@ -58,14 +58,18 @@ class RetryingClient:
                 request = request._replace(invocation=invocation)
             data = value(number)
             refusal = await cases.objects.check_write(
-                COUNTER, condition, len(data), request.invocation
+                cases.sessions.internal(), COUNTER, condition, len(data), request.invocation
             )
-            return refusal or await cases.objects.put(request, Body(data, 0.0, tells_length=True))
+            return refusal or await cases.objects.put(
+                cases.sessions.internal(), request, Body(data, 0.0, tells_length=True)
+            )
 
         return self.call(put)
 
     def read(self):
-        return self.call(lambda cases, _: cases.objects.find(COUNTER, with_body=False))
+        return self.call(
+            lambda cases, _: cases.reader.find(cases.sessions.internal(), COUNTER, with_body=False)
+        )
 
 
 def count_up(seed, *, sends_invocation_id):
@@ -76,7 +80,11 @@ def count_up(seed, *, sends_invocation_id):
             world = cluster.world
             cluster.start()
             assert world.wait_for(cluster.is_serving, ANSWER_S)
-            made = cluster.call(lambda cases: cases.buckets.create(COUNTER.access_key, BUCKET))
+            made = cluster.call(
+                lambda cases: cases.buckets.create(
+                    cases.sessions.internal(), COUNTER.access_key, BUCKET
+                )
+            )
             assert world.wait_for(lambda: bool(made), ANSWER_S)
             world.run_for(1.0)  # the members report their feature levels
             injector, end_s = Injector(cluster), world.now + FAULTS_S

@@ -35,7 +35,11 @@ class _Bed:
         cluster = self.cluster
         cluster.start()
         self.wait(cluster.is_whole)
-        self.call(lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+        self.call(
+            lambda cases: cases.buckets.create(
+                cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET
+            )
+        )
         assert isinstance(self.put(_TARGET.key), Stored)
         self.wait(lambda: all(map(_copies, cluster.machines.values())) and cluster.is_whole())
 
@@ -43,7 +47,7 @@ class _Bed:
         headers = StoredHeaders(content_type="a/b")
         request = PutRequest(target=_TARGET._replace(key=key), headers=headers)
         body = Body(body_of(1, size), 0.0, tells_length=True)
-        return self.call(lambda cases: cases.objects.put(request, body))
+        return self.call(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
 
     def prepare(self) -> None:
         self.fill()
@@ -86,7 +90,9 @@ class _Bed:
     def check_read(self) -> None:
         """The object is read where it was copied to; who left has ended."""
         self.wait(lambda: not self.away.gateways)
-        found = self.call(lambda cases: cases.objects.find(_TARGET, with_body=True))
+        found = self.call(
+            lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
+        )
         assert found.record.size_bytes == _SIZE
         for machine in self.staying:
             assert all(path in machine.disk.durable_names for path in _copies(machine))
@@ -179,7 +185,9 @@ def test_others_leave_while_the_only_holder_is_away() -> None:
         bed.away.is_leaving = False
         bed.away.start()
         bed.wait(lambda: bed.unreachable() == 0)
-        found = bed.call(lambda cases: cases.objects.find(_TARGET, with_body=True))
+        found = bed.call(
+            lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
+        )
         assert found.record.size_bytes == _SIZE
 
 

@@ -37,11 +37,13 @@ _TYPE: Final = "text/found-nowhere-else"
 
 async def _put(data: bytes, cases: UseCases) -> Any:
     request = PutRequest(_TARGET, StoredHeaders(content_type=_TYPE))
-    return await cases.objects.put(request, Body(data, 0.0, tells_length=True))
+    return await cases.objects.put(
+        cases.sessions.internal(), request, Body(data, 0.0, tells_length=True)
+    )
 
 
 async def _find(cases: UseCases) -> Found:
-    found = await cases.objects.find(_TARGET, with_body=True)
+    found = await cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
     assert isinstance(found, Found)
     return found
 
@@ -61,7 +63,9 @@ def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> Non
     run.machine.disk.flip_bit(blob_path(run.machine.blobs, found.record.blob), 8 * MIB)
 
     async def read(cases: UseCases) -> bytes:
-        async with aclosing(cases.objects.read(found, MIB - 10, MIB + 10)) as chunks:
+        async with aclosing(
+            cases.reader.read(cases.sessions.internal(), found, MIB - 10, MIB + 10)
+        ) as chunks:
             return b"".join([bytes(chunk) async for chunk in chunks])
 
     assert run.ask(read) == data[MIB - 10 : MIB + 10]
@@ -137,6 +141,7 @@ def test_folders_are_listed_once_while_leaders_die(run: Run, limit: int) -> None
     for _ in range(5):
         page = run.ask(
             lambda cases: cases.buckets.list_keys(
+                cases.sessions.internal(),
                 _TARGET.access_key,
                 BUCKET,
                 prefix="",
@@ -172,7 +177,9 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
     new = body_of(1, run.ask(_find).record.size_bytes)  # no length gives it away
     request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
     world, disk = run.cluster.world, run.machine.disk
-    copied = run.cluster.call(lambda cases: cases.objects.copy(request), run.machine.gateways[0])
+    copied = run.cluster.call(
+        lambda cases: cases.copies.copy(cases.sessions.internal(), request), run.machine.gateways[0]
+    )
     disk.changed = changed = list[tuple[str, str]]()
     assert world.wait_for(
         lambda: any("/blobs/tmp/" in path for _, path in changed), 5.0, step_s=0.0001

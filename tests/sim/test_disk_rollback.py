@@ -108,7 +108,7 @@ def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
 
 
 def _create(name: str, cases: UseCases) -> Any:
-    return cases.buckets.create(AccessKeyId(ACCESS_KEY), name)
+    return cases.buckets.create(cases.sessions.internal(), AccessKeyId(ACCESS_KEY), name)
 
 
 def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:

@@ -171,7 +171,9 @@ def test_a_node_of_another_cluster_stays_outside() -> None:
 
 async def _keep_versions(cases: UseCases) -> object:
     """A command of the second level."""
-    return await cases.buckets.set_versioning(AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED)
+    return await cases.buckets.set_versioning(
+        cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED
+    )
 
 
 def _levels(run: Run) -> set[int]:

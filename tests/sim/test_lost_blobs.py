@@ -50,25 +50,31 @@ def _body() -> Body:
 
 async def _put(cases: UseCases) -> Result:
     headers = StoredHeaders(content_type="a/b")
-    return await cases.objects.put(PutRequest(target=_OBJECT, headers=headers), _body())
+    return await cases.objects.put(
+        cases.sessions.internal(), PutRequest(target=_OBJECT, headers=headers), _body()
+    )
 
 
 async def _begin(cases: UseCases) -> UploadId:
     request = CreateUploadRequest(_UPLOADED, StoredHeaders(), None, composite=False)
-    created: Any = await cases.uploads.create(request)
+    created: Any = await cases.uploads.create(cases.sessions.internal(), request)
     upload = created.upload
     assert isinstance(await _send_part(cases, upload), Stored)
     return UploadId(upload)
 
 
 async def _send_part(cases: UseCases, upload: UploadId) -> Result:
-    record: Any = await cases.uploads.find(_UPLOADED, upload)
-    return await cases.uploads.put_part(_UPLOADED, record, 1, _body(), is_checksum_sent=False)
+    record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload)
+    return await cases.uploads.put_part(
+        cases.sessions.internal(), _UPLOADED, record, 1, _body(), is_checksum_sent=False
+    )
 
 
 async def _complete(cases: UseCases, upload: UploadId) -> Result:
     part = ListedPart(number=1, etag=etag_of(_DATA))
-    return await cases.uploads.complete(_listing(_UPLOADED, upload, part))
+    return await cases.uploads.complete(
+        cases.sessions.internal(), _listing(_UPLOADED, upload, part)
+    )
 
 
 def _listing(target: Target, upload: UploadId, *parts: ListedPart) -> CompleteRequest:
@@ -85,7 +91,9 @@ def _listing(target: Target, upload: UploadId, *parts: ListedPart) -> CompleteRe
 
 async def _copy(cases: UseCases) -> Result:
     copy = _OBJECT._replace(key="copy")
-    return await cases.objects.copy(CopyRequest(target=copy, source=_OBJECT, headers=None))
+    return await cases.copies.copy(
+        cases.sessions.internal(), CopyRequest(target=copy, source=_OBJECT, headers=None)
+    )
 
 
 def _lose_all(cluster: Cluster) -> None:
@@ -124,7 +132,7 @@ def test_what_nobody_has_is_neither_copied_nor_completed() -> None:
         with listening(cluster):
             cluster.start()
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
-            ask(lambda cases: cases.buckets.create(_KEY, BUCKET))
+            ask(lambda cases: cases.buckets.create(cases.sessions.internal(), _KEY, BUCKET))
             assert isinstance(ask(_put), Stored)
             upload = ask(_begin)
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
@@ -182,13 +190,15 @@ def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
 
         async def late(*arguments: Any) -> Any:
             await _put(cases)
-            await cases.objects.find(_OBJECT, with_body=False)  # it is applied here
+            await cases.reader.find(
+                cases.sessions.internal(), _OBJECT, with_body=False
+            )  # it is applied here
             return await plain(*arguments)
 
         monkeypatch.setattr(cases.objects, "_find_segments", late)
         if into == "object":
             return await _copy(cases)
-        record: Any = await cases.uploads.find(_UPLOADED, upload_id)
+        record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload_id)
         request = PartCopyRequest(
             target=_UPLOADED,
             number=2,
@@ -196,7 +206,7 @@ def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
             span=None,
             source_condition=CopySourceCondition(),
         )
-        return await cases.uploads.copy_part(request, record)
+        return await cases.uploads.copy_part(cases.sessions.internal(), request, record)
 
     assert run.ask(copy).etag == etag_of(_DATA)
 
@@ -207,19 +217,24 @@ def test_a_lost_part_is_told_before_the_first_byte(run: Run) -> None:
 
     async def store(cases: UseCases) -> Any:
         created: Any = await cases.uploads.create(
-            CreateUploadRequest(_OBJECT, StoredHeaders(), None, composite=False)
+            cases.sessions.internal(),
+            CreateUploadRequest(_OBJECT, StoredHeaders(), None, composite=False),
         )
-        record: Any = await cases.uploads.find(_OBJECT, created.upload)
+        record: Any = await cases.uploads.find(cases.sessions.internal(), _OBJECT, created.upload)
         parts = []
         for number, data in enumerate((first, _DATA), 1):
             body = Body(data, 0.0, tells_length=True)
-            await cases.uploads.put_part(_OBJECT, record, number, body, is_checksum_sent=False)
+            await cases.uploads.put_part(
+                cases.sessions.internal(), _OBJECT, record, number, body, is_checksum_sent=False
+            )
             parts.append(ListedPart(number=number, etag=etag_of(data)))
-        return await cases.uploads.complete(_listing(_OBJECT, created.upload, *parts))
+        return await cases.uploads.complete(
+            cases.sessions.internal(), _listing(_OBJECT, created.upload, *parts)
+        )
 
     async def open_up_to(stop: int, cases: UseCases) -> None:
-        found: Any = await cases.objects.find(_OBJECT, with_body=True)
-        await (await cases.objects.open(found, 0, stop)).aclose()
+        found: Any = await cases.reader.find(cases.sessions.internal(), _OBJECT, with_body=True)
+        await (await cases.reader.open(cases.sessions.internal(), found, 0, stop)).aclose()
 
     assert isinstance(run.ask(store), Stored)
     run.until(cluster.is_whole)

@@ -31,7 +31,12 @@ def _begin(cluster: Cluster) -> None:
     """All members serve, and there is a bucket."""
     cluster.start()
     assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
-    _ask(cluster, lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+    _ask(
+        cluster,
+        lambda cases: cases.buckets.create(
+            cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET
+        ),
+    )
 
 
 def _put(cluster: Cluster, size: int) -> bytes:
@@ -39,7 +44,10 @@ def _put(cluster: Cluster, size: int) -> bytes:
     request = PutRequest(target=_TARGET, headers=StoredHeaders(content_type="a/b"))
     data = body_of(1, size)
     body = Body(data, 0.0, tells_length=True)
-    assert isinstance(_ask(cluster, lambda cases: cases.objects.put(request, body)), Stored)
+    assert isinstance(
+        _ask(cluster, lambda cases: cases.objects.put(cases.sessions.internal(), request, body)),
+        Stored,
+    )
     return data
 
 
@@ -63,7 +71,10 @@ def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
             assert not forgot, "two nodes that do not know an acknowledged write lead"
             n1.start()
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
-            found = _ask(cluster, lambda cases: cases.objects.find(_TARGET, with_body=True))
+            found = _ask(
+                cluster,
+                lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True),
+            )
             assert found.record.size_bytes == 100
             cluster.watch.check()
     finally:
@@ -128,7 +139,9 @@ def _blobs(machine: Machine) -> list[str]:
 
 
 async def _read(cases: UseCases) -> bytes:
-    found = await cases.objects.find(_TARGET, with_body=True)
+    found = await cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
     assert isinstance(found, Found)
-    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+    async with aclosing(
+        cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
+    ) as chunks:
         return b"".join([bytes(chunk) async for chunk in chunks])

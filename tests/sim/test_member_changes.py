@@ -19,7 +19,7 @@ from sos.cli.doctor import diagnose
 from sos.cli.status import show
 from sos.cluster.recovery.quarantine import Note, leave_note
 from sos.raft.node import RaftNode
-from sos.service.bodies import BodyStore
+from sos.service.bodies import StagedBlob
 from sos.service.requests import PutRequest
 from tests.support.crash.calls import Run, _target
 from tests.support.node_sim.clients import Body, body_of, etag_of
@@ -365,19 +365,22 @@ def test_holders_are_counted_against_the_members_at_apply(
     run: Run, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     """Scenario 98; P12: two of three took the bytes; when these are named, two are too few, or one counts no more."""
-    cluster, propose, (leader, missing, holder) = run.cluster, BodyStore._propose_blob, run.roles()
+    cluster, propose, (leader, missing, holder) = run.cluster, StagedBlob.commit, run.roles()
     go_on, blobs = asyncio.Event(), list[WrittenBlob]()
 
-    async def propose_late(store: BodyStore, how: Any, blob: WrittenBlob, digests: Any) -> Result:
-        blobs.append(blob)
+    async def propose_late(staged: StagedBlob, *arguments: Any) -> Result:
+        blobs.append(staged.written)
         await go_on.wait()
-        return await propose(store, how, blob, digests)
+        return await propose(staged, *arguments)
 
-    monkeypatch.setattr(BodyStore, "_propose_blob", propose_late)
+    monkeypatch.setattr(StagedBlob, "commit", propose_late)
     missing.disk.fail("pwrite", 1, "enospc", part="/blobs/")
     data = body_of(99, _BLOB_BYTES)
     request, body = PutRequest(_target("key"), StoredHeaders()), Body(data, 0.0, tells_length=True)
-    answers = cluster.call(lambda cases: cases.objects.put(request, body), leader.gateways[0])
+    answers = cluster.call(
+        lambda cases: cases.objects.put(cases.sessions.internal(), request, body),
+        leader.gateways[0],
+    )
     run.until(lambda: bool(blobs))
     assert set(blobs[0].holders) == {leader.node_id, holder.node_id}
     cluster.watch.is_static, holder.is_leaving = False, change in ("marked", "removed")
@@ -410,7 +413,10 @@ def test_an_upload_that_outlasts_its_members_does_not_blame_a_majority(run: Run)
     cluster, (leader, *others) = run.cluster, run.roles()
     slow = Body(body_of(99, 200_000), 5.0, tells_length=True)
     request = PutRequest(_target("key"), StoredHeaders())
-    answers = cluster.call(lambda cases: cases.objects.put(request, slow), leader.gateways[0])
+    answers = cluster.call(
+        lambda cases: cases.objects.put(cases.sessions.internal(), request, slow),
+        leader.gateways[0],
+    )
     for machine in others:
         machine.is_leaving = True
         _carry_out(run, _remove(machine))

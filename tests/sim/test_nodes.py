@@ -131,8 +131,8 @@ async def _short_page(self: BucketService, *asked: Any, **how: Any) -> KeyPage |
 
 
 async def _most(self: ObjectService, *asked: Any, **how: Any) -> Result:
-    key, bucket, entries = asked
-    await _DELETE(self, key, bucket, entries[:-1], **how)
+    session, key, bucket, entries = asked
+    await _DELETE(self, session, key, bucket, entries[:-1], **how)
     return DeletedMany(outcomes=(None,) * len(entries))
 
 

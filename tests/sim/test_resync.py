@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import pytest
 
@@ -14,12 +14,10 @@ from sos.base.limits import KIB, MIB
 from sos.blob.rpc.client import PeerClient
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import FAN_OUT, blob_path
-from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccessKeyId, NodeId, WriteCondition
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status
 from sos.node.gateway import UseCases
-from sos.service.catalog_client import ADMISSION, Admission
 from sos.service.requests import Target
 from tests.support.crash.calls import Run
 from tests.support.node_sim.clients import BUCKET
@@ -246,30 +244,13 @@ def test_copies_are_slow_only_while_clients_are_late(run: Run, are_late: bool) -
     assert is_copied != are_late
 
 
-class _Admitted:
-    """Of a request that may do everything: what the node asks for itself is no client's wait."""
-
-    bucket = BUCKET
-    is_judged = True
-    needs_judge = depends_on_object = takes_steps = False
-
-    def judge(self, *_: object) -> None:
-        """Nothing is refused."""
-
-    def stamped(self, command: Command) -> Command:
-        return command
-
-    def is_outdated(self, _: object) -> bool:
-        return False
-
-
 async def _keep_asking(cases: UseCases) -> None:
     """Eight clients whose writes change nothing."""
-    ADMISSION.set(cast(Admission, _Admitted()))
 
     async def ask() -> None:
         for _ in range(1000):
             await cases.objects.delete(
+                cases.sessions.internal(),
                 Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="none"),
                 WriteCondition(),
             )

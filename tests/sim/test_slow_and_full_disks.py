@@ -136,10 +136,21 @@ def test_below_the_reserve_only_new_writes_are_refused(
             assert "full" in str(refusal)
         assert run.ask(partial(_read, "before")) == run.stored["before"]
     begin = CreateUploadRequest(_target("refused"), StoredHeaders(), None, composite=False)
-    assert isinstance(run.ask(lambda cases: cases.uploads.create(begin)), StorageFull)
-    tag = run.ask(lambda cases: cases.objects.put_tags(_target("before"), (("a", "b"),)))
+    assert isinstance(
+        run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), begin)), StorageFull
+    )
+    tag = run.ask(
+        lambda cases: cases.objects.put_tags(
+            cases.sessions.internal(), _target("before"), (("a", "b"),)
+        )
+    )
     assert isinstance(tag, StorageFull)
-    assert isinstance(run.ask(lambda cases: cases.objects.put_tags(_target("before"), ())), Stored)
+    assert isinstance(
+        run.ask(
+            lambda cases: cases.objects.put_tags(cases.sessions.internal(), _target("before"), ())
+        ),
+        Stored,
+    )
     run.delete("to delete")
     assert run.stored["to delete"] == ""
 
@@ -186,7 +197,11 @@ def test_a_delete_that_full_disks_hold_up_is_refused_at_once(
     cluster.world.run_for(6.0)
 
     for run.asked in (leader, full):
-        answer = run.ask(lambda cases: cases.objects.delete(_target("before"), WriteCondition()))
+        answer = run.ask(
+            lambda cases: cases.objects.delete(
+                cases.sessions.internal(), _target("before"), WriteCondition()
+            )
+        )
         assert isinstance(answer, Unavailable)
 
     free_bytes.clear()
@@ -403,17 +418,19 @@ def test_the_parts_of_a_large_upload_go_although_nobody_writes(
     monkeypatch.setattr(upload_writer, "PARTS_RELEASED_MAX", 1)
     target, store = _target("parts"), run.machine.store
     request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
-    upload = run.ask(lambda cases: cases.uploads.create(request)).upload
-    found = run.ask(lambda cases: cases.uploads.find(target, upload))
+    upload = run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), request)).upload
+    found = run.ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, upload))
 
     def put_part(number: int, cases: UseCases) -> Any:
         body = Body(body_of(number, _BLOB_BYTES), 0.0, tells_length=True)
-        return cases.uploads.put_part(target, found, number, body, is_checksum_sent=False)
+        return cases.uploads.put_part(
+            cases.sessions.internal(), target, found, number, body, is_checksum_sent=False
+        )
 
     for number in range(1, 6):
         run.ask(partial(put_part, number))
 
-    run.ask(lambda cases: cases.uploads.abort(target, upload))
+    run.ask(lambda cases: cases.uploads.abort(cases.sessions.internal(), target, upload))
     run.cluster.world.run_for(8.0)
 
     assert store is not None

@@ -43,10 +43,12 @@ def _leave_behind(run: Run) -> None:
 
 async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: UseCases) -> str:
     """The ETag of the bytes of a GET whose client takes the first piece, and the others after ``go_on``."""
-    found = await cases.objects.find(_target(key), with_body=True)
+    found = await cases.reader.find(cases.sessions.internal(), _target(key), with_body=True)
     assert not isinstance(found, Rejection)
     data = b""
-    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+    async with aclosing(
+        cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
+    ) as chunks:
         async for chunk in chunks:
             data += chunk
             begun.append(len(data))

@@ -21,7 +21,9 @@ def _put(cluster: Cluster, number: int, at: Machine | None = None) -> list[Any]:
     request = PutRequest(target=key, headers=StoredHeaders(content_type="a/b"))
     body = Body(body_of(1, 100), 0.0, tells_length=True)
     gateway = None if at is None else next(iter(at.gateways.values()))
-    return cluster.call(lambda cases: cases.objects.put(request, body), gateway)
+    return cluster.call(
+        lambda cases: cases.objects.put(cases.sessions.internal(), request, body), gateway
+    )
 
 
 def _is_fetching(machine: Machine) -> bool:
@@ -41,7 +43,11 @@ def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
         with listening(cluster):
             cluster.start()
             assert world.wait_for(cluster.is_whole, _PATIENCE_S)
-            made = cluster.call(lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+            made = cluster.call(
+                lambda cases: cases.buckets.create(
+                    cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET
+                )
+            )
             assert world.wait_for(lambda: bool(made), _PATIENCE_S)
             old = cluster.leader()
             assert old is not None

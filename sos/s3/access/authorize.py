@@ -1,9 +1,9 @@
 """The one judge of what a request may do: every route, the source of a copy, each key of a batch, and forms.
 
-A request is judged in the view that answers it (``service.access``), so no answer mixes two states of who may do what.
+A request is judged in the view that answers it (``service.access``), so no answer mixes two states of principal may do what.
 Writes carry the access epoch that they were admitted at; apply refuses another one, and the request is judged again.
 
-As long as nobody changed who may do what, a bucket's access epoch is 0 and only its owner's keys may do anything: one
+As long as nobody changed principal may do what, a bucket's access epoch is 0 and only its owner's keys may do anything: one
 comparison says it all. What a key is limited to (``limited_keys``) never changes, and is judged before.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from enum import Enum, auto
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.commands import CopyObject, SeenSource
@@ -39,20 +39,20 @@ from sos.s3.access.actions import (
     wants_of,
     wants_of_entry,
 )
-from sos.s3.access.fencing import Stamp, stamped
+from sos.s3.access.fencing import FencingToken, with_token
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.permissions import (
-    OF_CONTENT,
+    CONTENT_ACTIONS,
     Asker,
     BucketRules,
-    Ground,
+    Grant,
     asker,
     check_acl,
-    ground_of,
+    denial_error,
+    find_grant,
     is_denied,
     may,
     owner_of,
-    refusal_of,
     stored_acl,
 )
 from sos.s3.access.policy_context import (
@@ -67,18 +67,19 @@ from sos.s3.access.policy_context import (
 )
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.routing import operations as ops
-from sos.service.catalog_client import ADMISSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
+    from sos.base.clock import Clock
     from sos.catalog.schema.commands import Command, DeleteEntry
     from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord, UploadRecord
     from sos.catalog.schema.results import ListedObject, Result
     from sos.catalog.store.views import View
-    from sos.s3.access.authorizer import Admissions
+    from sos.s3.access.rules_cache import RulesCache
+    from sos.s3.client import Client
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.documents.tagging import Tags
-    from sos.s3.exchange import Client
     from sos.s3.http.head import RequestHead
     from sos.service.lookups import Lookups
 
@@ -95,20 +96,21 @@ class SourceAccess(Enum):
     HIDDEN = auto()  # nothing lets the caller read it, or learn that it is missing
 
 
-def current_admission() -> Admission:
-    """Of the request that this task answers."""
-    admission = ADMISSION.get()
-    assert isinstance(admission, Admission)
-    return admission
+class SharedState(NamedTuple):
+    """What the authorizations of all requests of a gateway use."""
+
+    cluster: ClusterInfo
+    clock: Clock
+    rules: RulesCache
 
 
-class Admission:
+class RequestAuthorization:
     """One request on its way: ``sos.service.catalog_client`` asks it in each view, and lets it mark each command.
 
     Most requests end with what the class says here of all of them: they pay for few attributes of their own.
     """
 
-    is_judged = False
+    is_authorized = False
     _checks: tuple[Check, ...] = ()
     _epoch = 0  # of the bucket, as it was last judged
     _source_epoch = 0
@@ -116,150 +118,158 @@ class Admission:
     _seen_index: int | None = None  # commit index of what is copied, where that decides; 0: nothing
     _seen_source: SeenSource | None = None  # and what it said
     _copied_tags: Tags = ()  # that a copy takes along
-    _repeats_copy = False  # of whatever version is there; else its caller read the bytes of one
-    _ground: Ground | None = None  # what lets it write or delete
-    _acl = ""  # that a new object gets
+    _copies_any_version = (
+        False  # of whatever version is there; else its caller read the bytes of one
+    )
+    _grant: Grant | None = None  # what lets it write or delete
+    _new_object_acl = ""  # that a new object gets
     _owner: AccountId | None = None  # of the bucket; None: the account that asks
-    _set_acl = ""  # that the bucket, or an object that is there, is to get
-    _document: Mapping[str, str] | None = None  # what it says for policies; None: not read yet
+    _requested_acl = ""  # that the bucket, or an object that is there, is to get
+    _document_context: Mapping[str, str] | None = (
+        None  # what it says for policies; None: not read yet
+    )
     _context: Mapping[str, str] | None = None  # condition keys, once a policy asks for any
     # A policy asked for the object's tags, which change without its epoch.
     depends_on_object = False
 
     def __init__(
         self,
-        shared: Admissions,
+        shared: SharedState,
         key: AccessKeyRecord,
         operation: ops.BucketOperation,
         head: RequestHead,
         client: Client,
-        proof: str,
+        auth_type: str,
     ) -> None:
         self._shared = shared
         self._key = key
         self._operation = operation
         self._head = head
         self._client = client
-        self._proof = proof
+        self._auth_type = auth_type
 
     @property
     def bucket(self) -> str:
         return self._operation.bucket
 
     @property
-    def needs_judge(self) -> bool:
+    def needs_precheck(self) -> bool:
         """The catalog refuses whoever is not the owner; anything more has to be judged before it is proposed."""
         return (
             self._checks != ()
             or getattr(self._operation, "acl", "") not in THAT_HOLD
-            or self._set_acl not in THAT_HOLD
-            or self._document is not None
+            or self._requested_acl not in THAT_HOLD
+            or self._document_context is not None
         )
 
     @property
-    def takes_steps(self) -> bool:
-        """The handler itself repeats what depends on who may do what."""
+    def handler_retries(self) -> bool:
+        """The handler itself repeats what depends on principal may do what."""
         return isinstance(self._operation, ops.DeleteObjects | ops.PutObjectAcl)
 
     def require(self, check: Check) -> None:
         """Judge this as well from now on, by the rules of the bucket as they are then."""
         self._checks = (*self._checks, check)
-        self.is_judged = False
+        self.is_authorized = False
 
     def require_acl(self, acl: str) -> None:
         """Judge from now on whether the bucket takes this ACL, for itself or for an object that is there."""
-        self._set_acl = acl
-        self.is_judged = False
+        self._requested_acl = acl
+        self.is_authorized = False
 
-    def bring_document(self, keys: Mapping[str, str]) -> None:
+    def add_document_context(self, keys: Mapping[str, str]) -> None:
         """Judge again, now that the document is read: ``keys`` are what policies may ask for in it."""
-        self._document, self._context = keys, None
-        self.is_judged = False
+        self._document_context, self._context = keys, None
+        self.is_authorized = False
 
     # --- what the catalog's door asks ---------------------------------------------------------------
-    def judge(self, view: View, lookups: Lookups) -> None:
+    def authorize(self, view: View, lookups: Lookups) -> None:
         """Whether the request is allowed in ``view``. Raises: NotAllowed."""
         bucket = lookups.bucket(view, self._operation.bucket)
         if (
             bucket is None
             or bucket.access_epoch
             or bucket.owner != self._key.account
-            or self.needs_judge
+            or self.needs_precheck
             or type(self._operation) in WITH_SOURCE
         ):
-            self._judge_in_full(view, lookups, bucket)
+            self._authorize_fully(view, lookups, bucket)
         elif self._epoch:  # another bucket by the same name
             self._epoch, self._rules, self._owner = 0, None, None
-        self.is_judged = True
+        self.is_authorized = True
 
-    def stamped(self, command: Command) -> Command:
+    def fence(self, command: Command) -> Command:
         """``command`` with the state that its request was admitted in."""
         assert not self._awaits_document, "a policy may ask for what stands in the document"
         if not (self._epoch or self._source_epoch):
             return command
-        self._repeats_copy = isinstance(command, CopyObject) and command.expect_commit_index is None
-        stamp = Stamp(
+        self._copies_any_version = (
+            isinstance(command, CopyObject) and command.expect_commit_index is None
+        )
+        token = FencingToken(
             access_epoch=self._epoch,
             source_access_epoch=self._source_epoch,
-            acl=self._acl,
+            acl=self._new_object_acl,
             # An ACL that lets others write opens no object that is there (UG: acl-overview).
-            spares_others=self._ground is Ground.ACL,
+            spares_others=self._grant is Grant.ACL,
             seen_index=self._seen_index,
             seen_source=self._seen_source,
         )
-        return stamped(command, stamp)
+        return with_token(command, token)
 
-    def is_outdated(self, result: Result) -> bool:
+    def is_stale(self, result: Result) -> bool:
         """Whether a command was refused only because it has to be judged again."""
         return result is Rejection.ACCESS_CHANGED or (
-            result is Rejection.SOURCE_CHANGED and self._repeats_copy
+            result is Rejection.SOURCE_CHANGED and self._copies_any_version
         )
 
     # --- what handlers ask --------------------------------------------------------------------------
     def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
         """Authorize only the source of a copy, and report whether it exists in ``view``."""
-        want = source_want(self._operation)
-        assert want is not None
-        bucket = lookups.bucket(view, want.bucket)
+        permission = source_want(self._operation)
+        assert permission is not None
+        bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             return SourceAccess.MISSING
         rules = self._shared.rules.of(view, bucket)
-        if is_denied(self._who, rules, want, with_want(self._context_for(rules), want)):
+        if is_denied(
+            self._principal, rules, permission, with_want(self._context_for(rules), permission)
+        ):
             return SourceAccess.DENIED
         try:
-            record = self._judge_one(view, bucket, want)
+            record = self._check_permission(view, bucket, permission)
         except NotAllowed:
             return SourceAccess.HIDDEN
         return SourceAccess.MISSING if record is None else SourceAccess.READABLE
 
-    def admitted(self, entry: DeleteEntry) -> DeleteEntry | None:
+    def authorize_entry(self, entry: DeleteEntry) -> DeleteEntry | None:
         """One key of a DeleteObjects as it may go, in the state that the request was last judged in; None: it may not."""
         if not allows_key(self._key, entry.key):
             return None
         if self._rules is None:
             return entry
         assert isinstance(self._operation, ops.DeleteObjects)
-        who, rules = self._who, self._rules
+        principal, rules = self._principal, self._rules
         context = with_entry(self._context_for(rules), entry)
-        grounds = [
-            ground_of(who, rules, want, with_want(context, want))
-            for want in wants_of_entry(self._operation, entry)
+        grants = [
+            find_grant(principal, rules, permission, with_want(context, permission))
+            for permission in wants_of_entry(self._operation, entry)
         ]
-        if None in grounds:
+        if None in grants:
             return None
-        return replace(entry, spares_others=True) if grounds[0] is Ground.ACL else entry
+        return replace(entry, spares_others=True) if grants[0] is Grant.ACL else entry
 
-    def may_tell(self, action: str, record: ObjectRecord) -> bool:
+    def may_disclose(self, action: str, record: ObjectRecord) -> bool:
         """Whether an answer about ``record`` may say what another ``action`` would be asked for."""
         if self._rules is None:
             return True
         assert isinstance(self._operation, ops.ReadOperation)
         key, version_id = self._operation.key, self._operation.version_id
-        want = Want(action, self.bucket, key, version_id)
-        context = with_want(self._context_for(self._rules), want)
-        if sees_objects_tags(want):
+        permission = Want(action, self.bucket, key, version_id)
+        context = with_want(self._context_for(self._rules), permission)
+        if sees_objects_tags(permission):
             context = {**context, **context_of_object(record.tags)}
-        return may(self._who, self._rules, want, context, record)
+        return may(self._principal, self._rules, permission, context, record)
 
     @property
     def has_acls(self) -> bool:
@@ -274,13 +284,13 @@ class Admission:
         return self._shared.cluster.canonical_id(owner)
 
     def other_owners(self, entries: Iterable[ListedObject]) -> dict[AccountId, str]:
-        """Canonical ids of those who own ``entries`` and not the bucket, by how the catalog names them."""
+        """Canonical ids of those principal own ``entries`` and not the bucket, by how the catalog names them."""
         if not self.has_acls:
             return {}
         return {entry.owner: self.owner_id(entry) for entry in entries if entry.owner}
 
     def other_initiators(self, uploads: Iterable[UploadRecord]) -> dict[AccountId, str]:
-        """The same for those who began ``uploads``."""
+        """The same for those principal began ``uploads``."""
         accounts = {upload.initiator for upload in uploads if upload.initiator}
         canonical_id = self._shared.cluster.canonical_id
         return {
@@ -288,40 +298,42 @@ class Admission:
         }
 
     # --- in full ------------------------------------------------------------------------------------
-    def _judge_in_full(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
+    def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         if bucket is None:
-            self._check_may_know()
+            self._hide_missing_bucket()
             return
         rules = self._shared.rules.of(view, bucket)
         self._owner, self._epoch, self._rules = bucket.owner, bucket.access_epoch, rules
-        self._copied_tags = self._judge_source(view, lookups)
-        for want in wants_of(self._operation):
-            self._judge_one(view, bucket, want)
+        self._copied_tags = self._authorize_source(view, lookups)
+        for permission in wants_of(self._operation):
+            self._check_permission(view, bucket, permission)
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
-            self._judge_one(view, bucket, Want(PUT_TAGGING, bucket.name, self._operation.key))
+            self._check_permission(
+                view, bucket, Want(PUT_TAGGING, bucket.name, self._operation.key)
+            )
         if isinstance(self._operation, _WithAcl):
-            self._judge_new_acl(view, rules, self._operation)
-        if self._set_acl:
-            check_acl(rules, self._set_acl)
-            self._check_grantees(view, self._set_acl)
+            self._authorize_new_acl(view, rules, self._operation)
+        if self._requested_acl:
+            check_acl(rules, self._requested_acl)
+            self._check_grantees(view, self._requested_acl)
         for check in self._checks:
-            check(self._who, rules)
+            check(self._principal, rules)
 
-    def _judge_new_acl(self, view: View, rules: BucketRules, operation: _WithAcl) -> None:
+    def _authorize_new_acl(self, view: View, rules: BucketRules, operation: _WithAcl) -> None:
         """What a new object gets. Whom a policy lets write may open it to others only if that lets them put ACLs, too."""
         acl = operation.acl
         if acl:
-            want = Want(PUT_ACL, operation.bucket, operation.key)
+            permission = Want(PUT_ACL, operation.bucket, operation.key)
             context = self._context_for(rules)
-            if is_denied(self._who, rules, want, context):
+            if is_denied(self._principal, rules, permission, context):
                 raise NotAllowed(AccessDenied())
             owners = {
                 BUCKET_OWNER,
                 self.owner_id(),
                 self._shared.cluster.canonical_id(self._key.account),
             }
-            needs_grant = self._ground is Ground.POLICY and not grants_nothing_but_to(owners, acl)
-            if needs_grant and not may(self._who, rules, want, context):
+            needs_grant = self._grant is Grant.POLICY and not grants_nothing_but_to(owners, acl)
+            if needs_grant and not may(self._principal, rules, permission, context):
                 raise NotAllowed(AccessDenied())
             owner = self._key.account if rules.has_acls else rules.owner
             acl = simplified(
@@ -330,31 +342,31 @@ class Admission:
                 bucket_owner_id=self.owner_id(),
             )
             self._check_grantees(view, acl)
-        self._acl = stored_acl(self._who, rules, acl)
+        self._new_object_acl = stored_acl(self._principal, rules, acl)
 
     def _check_grantees(self, view: View, acl: str) -> None:
         """That all whom an ACL names are there: accounts are never removed. Raises: NotAllowed."""
-        unknown = accounts_in(acl) - self._shared.cluster.lasting_ids
+        unknown = accounts_in(acl) - self._shared.cluster.builtin_ids
         for canonical_id in sorted(unknown):
             account = view.account(account_number(AccountId(canonical_id)))
             if account is None or account.account != canonical_id:
                 raise NotAllowed(unknown_grantee(canonical_id))
 
-    def _check_may_know(self) -> None:
+    def _hide_missing_bucket(self) -> None:
         """That there is no such bucket: whoever looks for it says so, but not to nobody. Raises: NotAllowed."""
         if self._key.account == NOBODY:
             raise NotAllowed(AccessDenied())
 
-    def _judge_source(self, view: View, lookups: Lookups) -> Tags:
+    def _authorize_source(self, view: View, lookups: Lookups) -> Tags:
         """The tags that a copy takes along, as far as somebody may have to be allowed that. Raises: NotAllowed."""
         self._source_epoch, self._seen_index, self._seen_source = 0, None, None
         self._copied_tags = ()
-        want = source_want(self._operation)
-        bucket = None if want is None else lookups.bucket(view, want.bucket)
-        if want is None or bucket is None:
+        permission = source_want(self._operation)
+        bucket = None if permission is None else lookups.bucket(view, permission.bucket)
+        if permission is None or bucket is None:
             return ()
         self._source_epoch = bucket.access_epoch
-        record = self._judge_one(view, bucket, want)
+        record = self._check_permission(view, bucket, permission)
         if not (self._epoch or self._source_epoch):
             return ()
         # It was judged by its tags and its ACL, and another version may have others: what was seen is what is copied.
@@ -362,48 +374,50 @@ class Admission:
         if record is None:
             return ()
         self._seen_source = SeenSource(record.tags, record.acl)
-        tags_want = source_tags_want(self._operation)
-        if tags_want is None or not record.tags:
+        tags_permission = source_tags_want(self._operation)
+        if tags_permission is None or not record.tags:
             return ()
-        self._judge_one(view, bucket, tags_want)
+        self._check_permission(view, bucket, tags_permission)
         return record.tags
 
-    def _judge_one(self, view: View, bucket: BucketRecord, want: Want) -> ObjectRecord | None:
-        """The object that ``want`` is about, if that counts. Raises: NotAllowed."""
-        rules, who = self._shared.rules.of(view, bucket), self._who
+    def _check_permission(
+        self, view: View, bucket: BucketRecord, permission: Want
+    ) -> ObjectRecord | None:
+        """The object that ``permission`` is about, if that counts. Raises: NotAllowed."""
+        rules, principal = self._shared.rules.of(view, bucket), self._principal
         policy = rules.policy
         if self._awaits_document and policy is not None and policy.asks_for_documents:
             return None  # nothing is proposed before it was brought
-        context = with_want(self._context_for(rules), want)
-        reads = want.key != "" and want.action.startswith("s3:getobject")
+        context = with_want(self._context_for(rules), permission)
+        reads = permission.key != "" and permission.action.startswith("s3:getobject")
         sees_tags = (
-            policy is not None and policy.asks_for_tags_of_objects and sees_objects_tags(want)
+            policy is not None and policy.asks_for_tags_of_objects and sees_objects_tags(permission)
         )
         record = None
-        if reads or sees_tags or want.action in OF_CONTENT:
-            record = self._find(view, bucket, want)
+        if reads or sees_tags or permission.action in CONTENT_ACTIONS:
+            record = self._find(view, bucket, permission)
         if sees_tags:
             self.depends_on_object = True
             context = {**context, **context_of_object(() if record is None else record.tags)}
-        ground = ground_of(who, rules, want, context, record)
-        if want.action in (PUT, DELETE):
-            self._ground = ground
-        is_allowed = ground is not None
+        grant = find_grant(principal, rules, permission, context, record)
+        if permission.action in (PUT, DELETE):
+            self._grant = grant
+        is_allowed = grant is not None
         if reads and record is None:
-            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject).
+            # Exactly the callers principal may list a key learn that it is missing (S3 API: GetObject).
             # A conditional delete still needs its grant: the key may exist when it is applied.
             if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
-                is_allowed |= not is_denied(who, rules, want, context)
-            is_allowed = is_allowed and _may_list(who, rules, want.key, context)
-        if not is_allowed and self._is_of_own_upload(view, bucket):
-            is_allowed = not is_denied(who, rules, want, context)
+                is_allowed |= not is_denied(principal, rules, permission, context)
+            is_allowed = is_allowed and _may_list(principal, rules, permission.key, context)
+        if not is_allowed and self._is_own_upload(view, bucket):
+            is_allowed = not is_denied(principal, rules, permission, context)
         if not is_allowed:
-            raise NotAllowed(refusal_of(who, rules, want, context, self._head.method))
-        if not self._proof:
+            raise NotAllowed(denial_error(principal, rules, permission, context, self._head.method))
+        if not self._auth_type:
             self._client.note_admitted()
         return record
 
-    def _is_of_own_upload(self, view: View, bucket: BucketRecord) -> bool:
+    def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:
         """Whether one asks for what everybody may do with an upload that they began (UG: mpuoverview, permissions).
 
         An upload that is gone counts as theirs if they may write the key: an abort may be sent again.
@@ -414,29 +428,29 @@ class Admission:
         self.depends_on_object = True  # an older view may not have the upload yet
         upload = view.upload(operation.upload)
         if upload is None:
-            want = Want(PUT, operation.bucket, operation.key)
+            permission = Want(PUT, operation.bucket, operation.key)
             rules = self._shared.rules.of(view, bucket)
-            return may(self._who, rules, want, self._context_for(rules))
+            return may(self._principal, rules, permission, self._context_for(rules))
         account = self._key.account or ROOT_ACCOUNT
         return upload.bucket_id == bucket.bucket_id and upload.initiator == account != NOBODY
 
     @property
     def _awaits_document(self) -> bool:
-        return self._document is None and type(self._operation) in _WITH_DOCUMENT
+        return self._document_context is None and type(self._operation) in _WITH_DOCUMENT
 
-    def _find(self, view: View, bucket: BucketRecord, want: Want) -> ObjectRecord | None:
-        if want.version_id is None:
-            record = view.object(bucket.bucket_id, want.key)
+    def _find(self, view: View, bucket: BucketRecord, permission: Want) -> ObjectRecord | None:
+        if permission.version_id is None:
+            record = view.object(bucket.bucket_id, permission.key)
             return None if record is None or record.is_marker else record
         try:
-            version = self._shared.cluster.parse_version_id(want.version_id)
+            version = self._shared.cluster.parse_version_id(permission.version_id)
         except InvalidArgument:
             return None
-        return view.version(bucket.bucket_id, want.key, version)
+        return view.version(bucket.bucket_id, permission.key, version)
 
     @cached_property
-    def _who(self) -> Asker:
-        return asker(self._key.account, self._shared.cluster.facts.owner_id)
+    def _principal(self) -> Asker:
+        return asker(self._key.account, self._shared.cluster.constants.owner_id)
 
     def _context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Condition keys and what they are for this request, if the policy asks for any."""
@@ -455,24 +469,26 @@ class Admission:
             **context_of_request(
                 self._head,
                 self._client,
-                proof=self._proof,
-                region=self._shared.cluster.facts.region,
+                proof=self._auth_type,
+                region=self._shared.cluster.constants.region,
                 now_ms=now_ms,
             ),
-            **context_of_asker(self._who),
+            **context_of_asker(self._principal),
             **context_of_operation(self._operation, now_ms),
-            **(self._document or _NO_CONTEXT),
+            **(self._document_context or _NO_CONTEXT),
         }
 
 
-def _may_list(who: Asker, rules: BucketRules, key: str, context: Mapping[str, str]) -> bool:
-    """Whether ``who`` may send a listing that would show ``key``."""
-    want = Want(LIST, rules.name)
+def _may_list(principal: Asker, rules: BucketRules, key: str, context: Mapping[str, str]) -> bool:
+    """Whether ``principal`` may send a listing that would show ``key``."""
+    permission = Want(LIST, rules.name)
     if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
-        return may(who, rules, want, context)
+        return may(principal, rules, permission, context)
     # The request's own ?prefix= says nothing about the key.
     common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
-    return any(may(who, rules, want, common | listing) for listing in _listings_showing(key))
+    return any(
+        may(principal, rules, permission, common | listing) for listing in _listings_showing(key)
+    )
 
 
 def _listings_showing(key: str) -> Iterator[dict[str, str]]:

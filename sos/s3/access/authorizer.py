@@ -1,63 +1,83 @@
-"""Where the judgement of each request begins, and what nobody may do without a signature."""
+"""Starts the authorization of each request, and opens the catalog session that enforces it."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.s3.access.authorize import WITH_SOURCE, Admission
+from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization, SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.errors import AccessDenied, InvalidRequest
 from sos.s3.routing import operations as ops
-from sos.service.catalog_client import ADMISSION
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord
-    from sos.s3.exchange import Client
-    from sos.s3.handlers.common import Cluster
+    from sos.s3.client import Client
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.exchange import Exchange
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.operations import Operation
+    from sos.service.session import CatalogSession, SessionFactory
+
+# These concern the caller's own account, so no bucket policy or ACL applies to them.
+_ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.CreateBucket)
 
 
-class Admissions:
-    """Begins the admission of each request, and keeps what all of them need."""
+class Authorizer:
+    """Makes the checks that need no catalog, and hands the others to a ``CatalogSession``.
 
-    def __init__(self, cluster: Cluster, clock: Clock) -> None:
-        self.cluster = cluster
-        self.clock = clock
-        self.rules = RulesCache()
+    ``auth_type`` is the value of the policy key ``s3:authType``, and is empty for an anonymous
+    request. The methods raise AccessDenied or InvalidRequest.
+    """
 
-    def begin(
+    def __init__(self, sessions: SessionFactory, cluster: ClusterInfo, clock: Clock) -> None:
+        self._sessions = sessions
+        self.shared = SharedState(cluster, clock, RulesCache())
+
+    def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
+        """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""
+        key, client = exchange.key, exchange.client
+        _check_credentials(key, operation, client, auth_type)
+        if isinstance(operation, _ACCOUNT_OPERATIONS):
+            session = self._sessions.internal()
+        else:
+            authorization = exchange.authorization = RequestAuthorization(
+                self.shared, key, operation, exchange.head, client, auth_type
+            )
+            session = self._sessions.for_request(authorization)
+        exchange.session = client.session = session
+
+    def begin_form(
         self,
         key: AccessKeyRecord,
-        operation: Operation | ops.PostObject,
+        operation: ops.PostObject,
         head: RequestHead,
         client: Client,
-        proof: str,
-    ) -> None:
-        """Judge ``operation`` in every view and for every command of this task from now on.
-
-        ``proof``: how the request was signed, as S3 calls it; empty: it was not. Raises: AccessDenied, InvalidRequest.
-        """
-        if is_limited(key):
-            check_limits(key, operation)
-        if proof:
-            client.note_admitted()
-        else:
-            _check_anonymous(operation)
-        if isinstance(operation, _OF_ACCOUNT):
-            ADMISSION.set(None)  # about the buckets of the account itself
-        else:
-            ADMISSION.set(Admission(self, key, operation, head, client, proof))
+        auth_type: str,
+    ) -> CatalogSession:
+        """Return the session for a PostObject, which is authenticated by its form fields."""
+        _check_credentials(key, operation, client, auth_type)
+        authorization = RequestAuthorization(self.shared, key, operation, head, client, auth_type)
+        session = client.session = self._sessions.for_request(authorization)
+        return session
 
 
-_OF_ACCOUNT: Final = (ops.ListBuckets, ops.CreateBucket)
+def _check_credentials(
+    key: AccessKeyRecord, operation: Operation | ops.PostObject, client: Client, auth_type: str
+) -> None:
+    """Enforce the restrictions of the access key, and those of anonymous requests."""
+    if is_limited(key):
+        check_limits(key, operation)
+    if auth_type:
+        client.note_admitted()
+    else:
+        _check_anonymous(operation)
 
 
 def _check_anonymous(operation: Operation | ops.PostObject) -> None:
-    """What nobody may do, whatever a bucket says. Raises: AccessDenied, InvalidRequest."""
-    if isinstance(operation, _OF_ACCOUNT):
+    """Reject what no policy or ACL can allow for an anonymous request."""
+    if isinstance(operation, _ACCOUNT_OPERATIONS):
         raise AccessDenied
     if isinstance(operation, ops.CreateMultipartUpload):
         raise AccessDenied(

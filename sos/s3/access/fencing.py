@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, SeenSource
 
 
-class Stamp(NamedTuple):
+class FencingToken(NamedTuple):
     """Fields as in the commands. ``acl``: of a new object. ``seen_index``: commit index of a copy's source, 0: there is none."""
 
     access_epoch: int
@@ -38,20 +38,20 @@ class Stamp(NamedTuple):
     seen_source: SeenSource | None
 
 
-def stamped(command: Command, stamp: Stamp) -> Command:
-    """``command`` with as much of ``stamp`` as concerns it."""
-    epoch, spares_others = stamp.access_epoch, stamp.spares_others
+def with_token(command: Command, token: FencingToken) -> Command:
+    """``command`` with as much of ``token`` as concerns it."""
+    epoch, spares_others = token.access_epoch, token.spares_others
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
             return command
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
         case Idempotent():
-            raise AssertionError("a write is stamped before it is wrapped")
+            raise AssertionError("a write is fenced before it is wrapped")
         case CreateUpload():
-            return replace(command, access_epoch=epoch, acl=stamp.acl)
+            return replace(command, access_epoch=epoch, acl=token.acl)
         case PutObject():
-            return replace(command, access_epoch=epoch, acl=stamp.acl, spares_others=spares_others)
+            return replace(command, access_epoch=epoch, acl=token.acl, spares_others=spares_others)
         case DeleteObject() | CompleteUpload():
             return replace(command, access_epoch=epoch, spares_others=spares_others)
         case CopyObject():
@@ -59,10 +59,10 @@ def stamped(command: Command, stamp: Stamp) -> Command:
             return replace(
                 command,
                 access_epoch=epoch,
-                acl=stamp.acl,
-                source_access_epoch=stamp.source_access_epoch,
-                expect_commit_index=stamp.seen_index if seen is None else seen,
-                seen_source=stamp.seen_source,
+                acl=token.acl,
+                source_access_epoch=token.source_access_epoch,
+                expect_commit_index=token.seen_index if seen is None else seen,
+                seen_source=token.seen_source,
                 spares_others=spares_others,
             )
         case _:

@@ -63,7 +63,7 @@ class Asker(NamedTuple):
 
 
 def asker(account: AccountId, root_id: str) -> Asker:
-    """The one who holds a key of ``account``. ``root_id``: canonical id of the root account."""
+    """The one principal holds a key of ``account``. ``root_id``: canonical id of the root account."""
     if account == NOBODY:
         return Asker(account, frozenset())
     canonical = AccountId(account or root_id)
@@ -71,7 +71,7 @@ def asker(account: AccountId, root_id: str) -> Asker:
     return Asker(account, frozenset({canonical, number}), number)
 
 
-class Ground(Enum):
+class Grant(Enum):
     """What lets somebody do something."""
 
     OWNER = auto()  # the bucket is theirs
@@ -80,60 +80,65 @@ class Ground(Enum):
 
 
 def may(
-    who: Asker,
+    principal: Asker,
     rules: BucketRules,
-    want: Want,
+    permission: Want,
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
 ) -> bool:
-    """Whether ``who`` may do ``want`` to the bucket of ``rules``. ``record``: the object that it is about, if it is there. Pure."""
-    return ground_of(who, rules, want, context, record) is not None
+    """Whether ``principal`` may do ``permission`` to the bucket of ``rules``. ``record``: the object that it is about, if it is there. Pure."""
+    return find_grant(principal, rules, permission, context, record) is not None
 
 
-def ground_of(
-    who: Asker,
+def find_grant(
+    principal: Asker,
     rules: BucketRules,
-    want: Want,
+    permission: Want,
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
-) -> Ground | None:
-    """What lets ``who`` do ``want``, the strongest first; None: nothing. As ``may``."""
-    is_owner = who.account == rules.owner
-    if want.action in OF_POLICY:
-        return Ground.OWNER if is_owner else None
-    is_of_others = rules.has_acls and record is not None and record.owner != ""
-    effect = _effect(who, rules, want, context)
+) -> Grant | None:
+    """What lets ``principal`` do ``permission``, the strongest first; None: nothing. As ``may``."""
+    is_owner = principal.account == rules.owner
+    if permission.action in OF_POLICY:
+        return Grant.OWNER if is_owner else None
+    is_foreign_object = rules.has_acls and record is not None and record.owner != ""
+    effect = _effect(principal, rules, permission, context)
     if effect is Effect.DENY:
         return None
-    if is_owner and not (is_of_others and want.action in OF_CONTENT):
-        return Ground.OWNER
-    if effect is Effect.ALLOW and not is_of_others:
-        return Ground.POLICY
-    return Ground.ACL if rules.has_acls and _acls_allow(who, rules, want, record) else None
+    if is_owner and not (is_foreign_object and permission.action in CONTENT_ACTIONS):
+        return Grant.OWNER
+    if effect is Effect.ALLOW and not is_foreign_object:
+        return Grant.POLICY
+    return (
+        Grant.ACL if rules.has_acls and _acls_allow(principal, rules, permission, record) else None
+    )
 
 
 def _effect(
-    who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str]
+    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
 ) -> Effect | None:
     """What the policy says, as far as the public access block lets it."""
     policy = rules.policy
     if policy is None:
         return None
-    resource = f"{want.bucket}/{want.key}" if want.key else want.bucket
-    effect = policy.evaluate(Question(who.names, want.action, resource, context))
-    is_restricted = who.account != rules.owner and rules.block.restrict and policy.is_public
+    resource = f"{permission.bucket}/{permission.key}" if permission.key else permission.bucket
+    effect = policy.evaluate(Question(principal.names, permission.action, resource, context))
+    is_restricted = principal.account != rules.owner and rules.block.restrict and policy.is_public
     return None if effect is Effect.ALLOW and is_restricted else effect
 
 
-def refusal_of(
-    who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str], method: str
+def denial_error(
+    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str], method: str
 ) -> S3Error:
-    """What one is told who may not. A policy grants nobody else the policy itself: that is a 405 (S3 API: PutBucketPolicy)."""
-    if want.action in OF_POLICY and _effect(who, rules, want, context) is Effect.ALLOW:
+    """What one is told principal may not. A policy grants nobody else the policy itself: that is a 405 (S3 API: PutBucketPolicy)."""
+    if (
+        permission.action in OF_POLICY
+        and _effect(principal, rules, permission, context) is Effect.ALLOW
+    ):
         return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
-    if who.account != rules.owner:
+    if principal.account != rules.owner:
         return AccessDenied()  # the cause would reveal the bucket's configuration
-    if is_denied(who, rules, want, context):
+    if is_denied(principal, rules, permission, context):
         return AccessDenied(
             message="Access Denied: the bucket policy denies this request. Change the policy with"
             " PutBucketPolicy or DeleteBucketPolicy."
@@ -146,13 +151,15 @@ def refusal_of(
     )
 
 
-def is_denied(who: Asker, rules: BucketRules, want: Want, context: Mapping[str, str]) -> bool:
-    """Whether the policy forbids ``want``, whoever else may allow it."""
-    return _effect(who, rules, want, context) is Effect.DENY
+def is_denied(
+    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
+) -> bool:
+    """Whether the policy forbids ``permission``, whoever else may allow it."""
+    return _effect(principal, rules, permission, context) is Effect.DENY
 
 
 # What the owner of a bucket may not do with objects that belong to others, unless their ACLs say so.
-OF_CONTENT: Final = frozenset(
+CONTENT_ACTIONS: Final = frozenset(
     {
         *("s3:getobject", "s3:getobjectversion", "s3:getobjectacl", "s3:getobjectversionacl"),
         *("s3:putobjectacl", "s3:putobjectversionacl"),
@@ -160,20 +167,22 @@ OF_CONTENT: Final = frozenset(
 )
 
 
-def _acls_allow(who: Asker, rules: BucketRules, want: Want, record: ObjectRecord | None) -> bool:
-    grantees = set(who.names)
+def _acls_allow(
+    principal: Asker, rules: BucketRules, permission: Want, record: ObjectRecord | None
+) -> bool:
+    grantees = set(principal.names)
     if not rules.block.ignore_acls:
         grantees.add(EVERYBODY)
-        if who.account != NOBODY:
+        if principal.account != NOBODY:
             grantees.add(SIGNED)
-    if who.account == rules.owner:
+    if principal.account == rules.owner:
         grantees.add(BUCKET_OWNER)
-    if acl_allows(rules.acl, want.action, frozenset(grantees), of_object=False):
+    if acl_allows(rules.acl, permission.action, frozenset(grantees), of_object=False):
         return True
-    if record is None or want.action not in OF_CONTENT:
+    if record is None or permission.action not in CONTENT_ACTIONS:
         return False
-    return who.account == owner_of(record, rules) or acl_allows(
-        record.acl, want.action, frozenset(grantees), of_object=True
+    return principal.account == owner_of(record, rules) or acl_allows(
+        record.acl, permission.action, frozenset(grantees), of_object=True
     )
 
 
@@ -192,7 +201,7 @@ def check_acl(rules: BucketRules, acl: str) -> None:
         raise NotAllowed(public_access_blocked("ACL", "BlockPublicAcls"))
 
 
-def stored_acl(who: Asker, rules: BucketRules, acl: str) -> str:
+def stored_acl(principal: Asker, rules: BucketRules, acl: str) -> str:
     """The ACL that an object gets for what its request asks for; empty: the bucket's owner owns it, and nobody else may.
 
     Raises: NotAllowed.
@@ -200,7 +209,7 @@ def stored_acl(who: Asker, rules: BucketRules, acl: str) -> str:
     check_acl(rules, acl)
     if not rules.has_acls:
         return ""
-    if who.account == rules.owner:
+    if principal.account == rules.owner:
         return "" if acl in OF_BUCKET_OWNER else acl
     if rules.ownership is Ownership.PREFERRED and acl == "bucket-owner-full-control":
         return ""

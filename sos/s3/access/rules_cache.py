@@ -24,12 +24,12 @@ class RulesCache:
 
     def of(self, view: View, bucket: BucketRecord) -> BucketRules:
         """The rules of ``bucket`` as it is in ``view``."""
-        place = (bucket.bucket_id, bucket.access_epoch)
-        rules = self._rules.get(place)
+        cache_key = (bucket.bucket_id, bucket.access_epoch)
+        rules = self._rules.get(cache_key)
         if rules is None:
             if len(self._rules) >= _RULES_MAX:
                 self._rules.clear()
-            rules = self._rules[place] = _read_rules(view, bucket)
+            rules = self._rules[cache_key] = _read_rules(view, bucket)
         return rules
 
 

@@ -20,7 +20,6 @@ from sos.s3.auth.sigv4 import (
     verify,
 )
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId, S3Error
-from sos.s3.routing.target import Kind
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 
 _RECORDS_MAX: Final = 4096
 # A client that does not know the region yet signs these requests for the global endpoint of AWS.
-_DISCOVERY: Final = (Kind.GET_BUCKET_LOCATION, Kind.LIST_BUCKETS)
 _GLOBAL_REGION: Final = ("us-east-1",)
 ANONYMOUS_KEY: Final = AccessKeyRecord(
     access_key=ANONYMOUS,
@@ -49,20 +47,22 @@ ANONYMOUS_KEY: Final = AccessKeyRecord(
 class Gate:
     """Proves who sent a request."""
 
-    def __init__(self, access: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
-        self._access = access
+    def __init__(self, catalog: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
+        self._catalog = catalog
         self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
         self._records: dict[str, AccessKeyRecord] = {}
 
-    async def admit(self, head: RequestHead, target: Target) -> tuple[Verified, AccessKeyRecord]:
+    async def authenticate(
+        self, head: RequestHead, target: Target
+    ) -> tuple[Verified, AccessKeyRecord]:
         """Who sent the request, and the key's record: its limits never change. Raises: the errors of s3.md 3.4; Unavailable."""
         claim = self._parse_claim(head, target)
         if isinstance(claim, Anonymous):
-            await self.admit_nobody(target.bucket)
+            await self.check_anonymous(target.bucket)
             return as_anonymous(head), ANONYMOUS_KEY
-        record = self._records.get(claim.access_key) or self._access.peek(
+        record = self._records.get(claim.access_key) or self._catalog.peek(
             lambda view: _enabled(view, claim.access_key)
         )
         if record is not None:
@@ -71,11 +71,11 @@ class Gate:
             except S3Error:
                 self._records.pop(claim.access_key, None)
             else:
-                self._remember(record)
+                self._cache(record)
                 return verified, record
-        return await self._admit_surely(claim, head)
+        return await self._authenticate_after_barrier(claim, head)
 
-    async def admit_nobody(self, bucket: str) -> None:
+    async def check_anonymous(self, bucket: str) -> None:
         """Let a request without a signature go on to a bucket that says who may do what, and to no other.
 
         Whoever is nobody learns nothing of the rest, not even which buckets exist. Raises: AccessDenied, Unavailable.
@@ -85,13 +85,15 @@ class Gate:
             record = view.bucket(bucket)
             return record is not None and record.access_epoch > 0
 
-        if bucket and (self._access.peek(may_be_public) or await self._access.read(may_be_public)):
+        if bucket and (
+            self._catalog.peek(may_be_public) or await self._catalog.read(may_be_public)
+        ):
             return
         raise AccessDenied
 
     async def find_key(self, access_key: str) -> AccessKeyRecord | None:
         """A valid access key, for what proves itself in another way than by its head. Raises: Unavailable."""
-        return await self._access.read(lambda view: _enabled(view, access_key))
+        return await self._catalog.read(lambda view: _enabled(view, access_key))
 
     def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:
         settings, now_ms = self._settings, self._clock.wall_ms()
@@ -99,7 +101,7 @@ class Gate:
             return sigv2.parse_claim(head, target, settings, now_ms)
         others: Container[str] = EVERY_REGION
         if not settings.any_region:
-            others = _GLOBAL_REGION if target.kind in _DISCOVERY else ()
+            others = _GLOBAL_REGION if target.discovers_region else ()
         return parse_authorization(
             head, region=settings.region, now_ms=now_ms, other_regions=others
         )
@@ -109,15 +111,15 @@ class Gate:
             return sigv2.verify(claim, secret_key)
         return verify(claim, secret_key, head, self._keys, minio_compat=self._settings.minio_compat)
 
-    async def _admit_surely(
+    async def _authenticate_after_barrier(
         self, claim: Claim | sigv2.ClaimV2, head: RequestHead
     ) -> tuple[Verified, AccessKeyRecord]:
-        record = await self._access.read(lambda view: _enabled(view, claim.access_key))
+        record = await self._catalog.read(lambda view: _enabled(view, claim.access_key))
         if record is None:
             raise InvalidAccessKeyId(claim.access_key)
         return self._verify(claim, record.secret_key, head), record
 
-    def _remember(self, record: AccessKeyRecord) -> None:
+    def _cache(self, record: AccessKeyRecord) -> None:
         if len(self._records) >= _RECORDS_MAX:
             self._records.clear()
         self._records[record.access_key] = record

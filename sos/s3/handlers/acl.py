@@ -7,21 +7,21 @@ from typing import TYPE_CHECKING, Any
 from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.acl import OF_BUCKET_OWNER, parse_acl_document, render_acl, simplified
-from sos.s3.access.authorize import current_admission
 from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
-from sos.s3.handlers.versions import Versions
+from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.display_names import with_display_names
 from sos.s3.protocol.xml import document, element
-from sos.service.conflicts import conflict_attempts
+from sos.service.session import conflict_attempts
 
 if TYPE_CHECKING:
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.routing.operations import (
         GetBucketAcl,
         GetBucketPolicyStatus,
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     )
     from sos.s3.routing.target import S3Settings
     from sos.service.buckets import BucketService
+    from sos.service.object_reader import ObjectReader
     from sos.service.objects import ObjectService
 
 
@@ -41,21 +42,22 @@ class AclHandlers:
         self,
         buckets: BucketService,
         objects: ObjectService,
-        owners: OwnerCheck,
-        cluster: Cluster,
+        reader: ObjectReader,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
         settings: S3Settings,
     ) -> None:
         self._buckets = buckets
         self._objects = objects
-        self._owners = owners
+        self._checker = checker
         self._settings = settings
-        self._versions = Versions(objects, cluster)
+        self._versions = VersionFinder(reader, cluster)
 
     # --- buckets --------------------------------------------------------------------------------
     async def get_bucket_acl(self, exchange: Exchange, operation: GetBucketAcl) -> Response:
         """GetBucketAcl (S3 API)."""
         stored = await self._find(exchange, operation.bucket, BucketSetting.ACL, operation)
-        owner_id = current_admission().owner_id()
+        owner_id = exchange.authorization.owner_id()
         acl = (stored or b"").decode()
         document = render_acl(acl, owner_id=owner_id, bucket_owner_id=owner_id)
         return xml_response(with_display_names(document, self._settings))
@@ -63,15 +65,15 @@ class AclHandlers:
     async def put_bucket_acl(self, exchange: Exchange, operation: PutBucketAcl) -> Response:
         """PutBucketAcl (S3 API). 200, in force on every node."""
         bucket = operation.bucket
-        await self._owners.admit(exchange, operation)
+        await self._checker.check_access(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
-        await self._owners.find(exchange, bucket)
-        owner_id = current_admission().owner_id()
-        acl = _asked(operation, data, owner_id, owner_id)
-        current_admission().require_acl(acl)
+        await self._checker.find_bucket(exchange, bucket)
+        owner_id = exchange.authorization.owner_id()
+        acl = _requested_acl(operation, data, owner_id, owner_id)
+        exchange.authorization.require_acl(acl)
         stored = None if acl in OF_BUCKET_OWNER else acl.encode()
         result: Any = await self._buckets.put_setting(
-            exchange.access_key, bucket, BucketSetting.ACL, stored
+            exchange.session, exchange.access_key, bucket, BucketSetting.ACL, stored
         )
         if isinstance(result, Rejection):
             raise rejected(result, exchange, bucket)
@@ -98,8 +100,10 @@ class AclHandlers:
         setting: BucketSetting,
         operation: GetBucketAcl | GetBucketPolicyStatus,
     ) -> bytes | None:
-        await self._owners.check(exchange, bucket, operation.expected_owner)
-        found = await self._buckets.find_setting(exchange.access_key, bucket, setting)
+        await self._checker.check_owner(exchange, bucket, operation.expected_owner)
+        found = await self._buckets.find_setting(
+            exchange.session, exchange.access_key, bucket, setting
+        )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, bucket)
         return found
@@ -107,29 +111,29 @@ class AclHandlers:
     # --- objects --------------------------------------------------------------------------------
     async def get_object_acl(self, exchange: Exchange, operation: GetObjectAcl) -> Response:
         """GetObjectAcl (S3 API)."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._versions.find(exchange, operation)
-        admission = current_admission()
+        authorization = exchange.authorization
         document = render_acl(
-            found.record.acl if admission.has_acls else "",
-            owner_id=admission.owner_id(found.record),
-            bucket_owner_id=admission.owner_id(),
+            found.record.acl if authorization.has_acls else "",
+            owner_id=authorization.owner_id(found.record),
+            bucket_owner_id=authorization.owner_id(),
         )
         return xml_response(with_display_names(document, self._settings))
 
     async def put_object_acl(self, exchange: Exchange, operation: PutObjectAcl) -> Response:
         """PutObjectAcl (S3 API). 200; the object stays the version it is."""
         target = self._versions.target(exchange, operation)
-        await self._owners.admit(exchange, operation)
+        await self._checker.check_access(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
         for _ in conflict_attempts():
             found = await self._versions.find(exchange, operation)
-            admission = current_admission()
-            owner_id = admission.owner_id(found.record)
-            acl = _asked(operation, data, owner_id, admission.owner_id())
+            authorization = exchange.authorization
+            owner_id = authorization.owner_id(found.record)
+            acl = _requested_acl(operation, data, owner_id, authorization.owner_id())
             check_object_acl(exchange.key, acl)
-            admission.require_acl(acl)
-            result = await self._objects.put_acl(target, acl, found.record)
+            authorization.require_acl(acl)
+            result = await self._objects.put_acl(exchange.session, target, acl, found.record)
             if result is not Rejection.ACCESS_CHANGED:
                 break
         if isinstance(result, Rejection):
@@ -138,7 +142,7 @@ class AclHandlers:
         return Response()
 
 
-def _asked(
+def _requested_acl(
     operation: PutBucketAcl | PutObjectAcl, data: bytes | None, owner_id: str, bucket_owner_id: str
 ) -> str:
     """The ACL that the request's document says, or without one its headers."""

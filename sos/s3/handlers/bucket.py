@@ -28,9 +28,9 @@ from sos.s3.protocol.xml import bucket_arn, parse_versioning, render_location, r
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.schema.results import Result
-    from sos.s3.errors import S3Error
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.routing.operations import (
         BucketOperation,
         CreateBucket,
@@ -56,12 +56,12 @@ class BucketHandlers:
     def __init__(
         self,
         buckets: BucketService,
-        owners: OwnerCheck,
-        cluster: Cluster,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
         settings: S3Settings,
     ) -> None:
         self._buckets = buckets
-        self._owners = owners
+        self._checker = checker
         self._cluster = cluster
         self._region = settings.region
         self._settings = settings
@@ -88,15 +88,17 @@ class BucketHandlers:
         if exchange.key.objects_only:
             result = await self._reject_as_existing(exchange, bucket)
         else:
-            result = await self._buckets.create(exchange.access_key, bucket, settings)
+            result = await self._buckets.create(
+                exchange.session, exchange.access_key, bucket, settings
+            )
         if not isinstance(result, Done) and not (
             result is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
             and self._region == _LENIENT_REGION
             and not asked.tags
             and (not operation.has_lock or has_lock(await self._find(exchange, operation)))
-            and await self._is_open_as(operation, acl)
+            and await self._has_same_access(exchange, operation, acl)
         ):
-            raise _unexpected(result, exchange, bucket)
+            raise rejected(result, exchange, bucket)
         return Response(
             headers=[("Location", f"/{bucket}"), ("x-amz-bucket-arn", bucket_arn(bucket))]
         )
@@ -106,7 +108,7 @@ class BucketHandlers:
 
         Clients such as rclone create their bucket before each upload.
         """
-        found = await self._buckets.find(exchange.access_key, bucket)
+        found = await self._buckets.find(exchange.session, exchange.access_key, bucket)
         if found is Rejection.NO_SUCH_BUCKET:
             raise needs_admin("create a bucket")
         if isinstance(found, Rejection):
@@ -115,13 +117,17 @@ class BucketHandlers:
             return Rejection.BUCKET_ALREADY_OWNED_BY_YOU
         return Rejection.BUCKET_ALREADY_EXISTS
 
-    async def _is_open_as(self, operation: CreateBucket, acl: str) -> bool:
+    async def _has_same_access(self, exchange: Exchange, operation: CreateBucket, acl: str) -> bool:
         """Whether a bucket that is there has the ACL and the owners that it is to be created with."""
         if not (acl or operation.ownership):
             return True
         rows = (
-            await self._buckets.find_setting_of(operation.bucket, BucketSetting.ACL),
-            await self._buckets.find_setting_of(operation.bucket, BucketSetting.OWNERSHIP),
+            await self._buckets.find_setting_of(
+                exchange.session, operation.bucket, BucketSetting.ACL
+            ),
+            await self._buckets.find_setting_of(
+                exchange.session, operation.bucket, BucketSetting.OWNERSHIP
+            ),
         )
         return has_first_settings(acl, operation.ownership, rows)
 
@@ -130,7 +136,7 @@ class BucketHandlers:
         named = accounts_in(acl)
         if not named:
             return acl
-        known = await self._buckets.find_accounts(exchange.access_key, named)
+        known = await self._buckets.find_accounts(exchange.session, exchange.access_key, named)
         if isinstance(known, Rejection):
             raise rejected(known, exchange)
         for canonical_id in sorted(named - known):
@@ -152,10 +158,10 @@ class BucketHandlers:
 
     async def delete_bucket(self, exchange: Exchange, operation: DeleteBucket) -> Response:
         """DeleteBucket (S3 API). 204; any object blocks it."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
-        result = await self._buckets.delete(exchange.access_key, operation.bucket)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        result = await self._buckets.delete(exchange.session, exchange.access_key, operation.bucket)
         if not isinstance(result, Done):
-            raise _unexpected(result, exchange, operation.bucket)
+            raise rejected(result, exchange, operation.bucket)
         return Response(status=204)
 
     async def get_bucket_location(
@@ -175,9 +181,11 @@ class BucketHandlers:
         await self._find(exchange, operation)
         state = parse_versioning(await read_document(exchange, operation.body))
         bucket = operation.bucket
-        result = await self._buckets.set_versioning(exchange.access_key, bucket, state)
+        result = await self._buckets.set_versioning(
+            exchange.session, exchange.access_key, bucket, state
+        )
         if not isinstance(result, Done):
-            raise _unexpected(result, exchange, bucket)
+            raise rejected(result, exchange, bucket)
         return Response()
 
     async def get_subresource(self, exchange: Exchange, operation: GetSubresource) -> Response:
@@ -187,7 +195,7 @@ class BucketHandlers:
 
     async def put_subresource(self, exchange: Exchange, operation: PutSubresource) -> Response:
         """``PUT ?selector`` of what holds anyway: 200. Raises: NotImplemented, for anything more."""
-        await self._owners.admit(exchange, operation)
+        await self._checker.check_access(exchange, operation)
         selector = operation.selector
         if not is_in_force(selector, await read_document(exchange, operation.body)):
             raise FeatureNotImplemented(selector, f"PUT ?{selector}")
@@ -201,14 +209,8 @@ class BucketHandlers:
         return Response(status=204)
 
     async def _find(self, exchange: Exchange, operation: BucketOperation) -> BucketRecord:
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
-        record = await self._buckets.find(exchange.access_key, operation.bucket)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        record = await self._buckets.find(exchange.session, exchange.access_key, operation.bucket)
         if isinstance(record, Rejection):
             raise rejected(record, exchange, operation.bucket)
         return record
-
-
-def _unexpected(result: Result, exchange: Exchange, bucket: str) -> S3Error:
-    """The error of a rejection; any other result of another command's kind is our bug."""
-    assert isinstance(result, Rejection), f"the catalog answered {type(result).__name__}"
-    return rejected(result, exchange, bucket)

@@ -13,7 +13,6 @@ from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.authorize import current_admission
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,
@@ -73,11 +72,12 @@ if TYPE_CHECKING:
     from sos.s3.access.authorize import Check
     from sos.s3.access.permissions import Asker, BucketRules
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
     from sos.s3.routing.target import S3Settings, Target
     from sos.service.buckets import BucketService
+    from sos.service.session import SessionFactory
 
 _CORS_REFUSED: Final = (
     "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"
@@ -89,7 +89,7 @@ _MINIO_CORS_HINT: Final = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Form:
+class _DocumentType:
     """One kind of document: from the client's bytes to the stored ones, and back to what a client reads.
 
     ``first``: what is in force in a bucket without a row; None: nothing. ``removed``: what is stored by a delete.
@@ -104,13 +104,13 @@ class _Form:
     # of a PUT; may refuse
     check_headers: Callable[[Mapping[str, str]], None] = lambda headers: None
     headers: tuple[tuple[str, str], ...] = ()  # of the answers to GET and PUT
-    first: bytes | None = None
+    default: bytes | None = None
     removed: bytes | None = None
     check: Callable[[bytes, str], Check] | None = None
     content_type: str = "application/xml"
 
 
-def _may_be_public(policy: bytes, bucket: str) -> Check:
+def _check_public_policy(policy: bytes, bucket: str) -> Check:
     """A policy that opens a bucket to everybody needs one that is not blocked (S3 API: PutPublicAccessBlock)."""
     is_public = parse_bucket_policy(policy, bucket).is_public
 
@@ -121,7 +121,7 @@ def _may_be_public(policy: bytes, bucket: str) -> Check:
     return check
 
 
-def _needs_no_acl(stored: bytes, _: str) -> Check:
+def _check_no_bucket_acl(stored: bytes, _: str) -> Check:
     """Where the bucket's owner is to own everything, the bucket's ACL may grant nothing to others."""
 
     def check(_: Asker, rules: BucketRules) -> None:
@@ -135,21 +135,21 @@ def _needs_no_acl(stored: bytes, _: str) -> Check:
     return check
 
 
-_FORMS: Final = {
-    BucketSetting.TAGGING: _Form(
+_DOCUMENT_TYPES: Final = {
+    BucketSetting.TAGGING: _DocumentType(
         to_stored=lambda data, *_: pack_tags(parse_tagging(data, BUCKET_TAGS_MAX)),
         to_document=lambda stored: render_tagging(unpack_tags(stored)),
         missing=NoSuchTagSet,
         put_status=204,
         minio_put_status=200,  # MinIO's JavaScript SDK accepts no other status
     ),
-    BucketSetting.CORS: _Form(
+    BucketSetting.CORS: _DocumentType(
         to_stored=lambda data, *_: pack_cors(parse_cors(data)),
         to_document=lambda stored: render_cors(unpack_cors(stored)),
         missing=NoSuchCORSConfiguration,
         put_status=200,
     ),
-    BucketSetting.LIFECYCLE: _Form(
+    BucketSetting.LIFECYCLE: _DocumentType(
         to_stored=lambda data, _, minio: pack_rules(parse_lifecycle(data, minio_compat=minio)),
         to_document=lambda stored: render_lifecycle(unpack_rules(stored)),
         missing=NoSuchLifecycleConfiguration,
@@ -157,32 +157,32 @@ _FORMS: Final = {
         check_headers=check_lifecycle_headers,
         headers=((MINIMUM_HEADER, MINIMUM),),
     ),
-    BucketSetting.POLICY: _Form(
+    BucketSetting.POLICY: _DocumentType(
         to_stored=lambda data, bucket, minio: normalize_policy(data, bucket, minio_compat=minio),
         to_document=lambda stored: stored,
         missing=NoSuchBucketPolicy,
         put_status=204,
-        check=_may_be_public,
+        check=_check_public_policy,
         content_type="application/json",
     ),
-    BucketSetting.OWNERSHIP: _Form(
+    BucketSetting.OWNERSHIP: _DocumentType(
         to_stored=lambda data, *_: parse_ownership(data),
         to_document=render_ownership,
         missing=OwnershipControlsNotFoundError,
         put_status=200,
-        first=Ownership.ENFORCED.value.encode(),
+        default=Ownership.ENFORCED.value.encode(),
         removed=REMOVED,
-        check=_needs_no_acl,
+        check=_check_no_bucket_acl,
     ),
-    BucketSetting.PUBLIC_ACCESS_BLOCK: _Form(
+    BucketSetting.PUBLIC_ACCESS_BLOCK: _DocumentType(
         to_stored=lambda data, *_: parse_block(data),
         to_document=render_block,
         missing=NoSuchPublicAccessBlockConfiguration,
         put_status=200,
-        first=b"1111",
+        default=b"1111",
         removed=REMOVED,
     ),
-    BucketSetting.OBJECT_LOCK: _Form(
+    BucketSetting.OBJECT_LOCK: _DocumentType(
         to_stored=lambda data, *_: pack_retention(parse_lock_configuration(data)),
         to_document=lambda stored: render_lock_configuration(unpack_retention(stored)),
         missing=ObjectLockConfigurationNotFoundError,
@@ -194,55 +194,62 @@ _FORMS: Final = {
 class SettingHandlers:
     """Put, get and delete of configuration documents; and what the CORS one makes of requests."""
 
-    def __init__(self, buckets: BucketService, owners: OwnerCheck, settings: S3Settings) -> None:
+    def __init__(
+        self,
+        buckets: BucketService,
+        sessions: SessionFactory,
+        checker: BucketChecker,
+        settings: S3Settings,
+    ) -> None:
         self._buckets = buckets
-        self._owners = owners
+        self._sessions = sessions
+        self._checker = checker
         self._settings = settings
 
     async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
         """The document as it is in force. Raises: the 404 of its kind."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._buckets.find_setting(
-            exchange.access_key, operation.bucket, operation.setting
+            exchange.session, exchange.access_key, operation.bucket, operation.setting
         )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket)
-        form = _FORMS[operation.setting]
-        stored = form.first if found is None else found
-        if stored is None or stored == form.removed:
-            raise form.missing(operation.bucket)
+        kind = _DOCUMENT_TYPES[operation.setting]
+        stored = kind.default if found is None else found
+        if stored is None or stored == kind.removed:
+            raise kind.missing(operation.bucket)
         return Response(
-            headers=[("Content-Type", form.content_type), *form.headers],
-            body=form.to_document(stored),
+            headers=[("Content-Type", kind.content_type), *kind.headers],
+            body=kind.to_document(stored),
         )
 
     async def put(self, exchange: Exchange, operation: PutBucketSetting) -> Response:
         """In force for every request that begins after the answer, on every node."""
-        form = _FORMS[operation.setting]
-        form.check_headers(exchange.head.headers)
-        await self._owners.admit(exchange, operation)
+        kind = _DOCUMENT_TYPES[operation.setting]
+        kind.check_headers(exchange.head.headers)
+        await self._checker.check_access(exchange, operation)
         bucket = operation.bucket
         data = await read_document(exchange, operation.body)
-        document = form.to_stored(data, bucket, self._settings.minio_compat)
+        document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             await self._check_principals(exchange, bucket, document)
-        if form.check is not None:
-            current_admission().require(form.check(document, bucket))
+        if kind.check is not None:
+            exchange.authorization.require(kind.check(document, bucket))
         await self._change(exchange, bucket, operation.setting, document)
-        status = form.minio_put_status if self._settings.minio_compat else None
-        return Response(status=status or form.put_status, headers=[*form.headers])
+        status = kind.minio_put_status if self._settings.minio_compat else None
+        return Response(status=status or kind.put_status, headers=[*kind.headers])
 
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """204, also for what is not configured."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
-        removed = _FORMS[operation.setting].removed
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        removed = _DOCUMENT_TYPES[operation.setting].removed
         await self._change(exchange, operation.bucket, operation.setting, removed)
         return Response(status=204)
 
     async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
         """Accounts are never removed, so one that is there stays. Raises: MalformedPolicy."""
         names = parse_bucket_policy(policy, bucket).principals
-        known = await self._buckets.find_accounts(exchange.access_key, names)
+        known = await self._buckets.find_accounts(exchange.session, exchange.access_key, names)
         if isinstance(known, Rejection):
             raise rejected(known, exchange, bucket)
         if names - known:
@@ -252,7 +259,7 @@ class SettingHandlers:
         self, exchange: Exchange, bucket: str, setting: BucketSetting, document: bytes | None
     ) -> None:
         result: Any = await self._buckets.put_setting(
-            exchange.access_key, bucket, setting, document
+            exchange.session, exchange.access_key, bucket, setting, document
         )
         if isinstance(result, Rejection):
             raise rejected(result, exchange, bucket)
@@ -281,7 +288,8 @@ class SettingHandlers:
 
     async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
         """The bucket's own rules. Without any, MinIO mode allows the request's origin."""
-        stored = await self._buckets.find_setting_of(target.bucket, BucketSetting.CORS)
+        session = self._sessions.internal()  # CORS rules apply before authentication
+        stored = await self._buckets.find_setting_of(session, target.bucket, BucketSetting.CORS)
         if stored is not None:
             return unpack_cors(stored)
         return (allow_all_rule(head.headers["origin"]),) if self._settings.minio_compat else ()

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.schema.model import NULL_VERSION
 from sos.catalog.schema.results import Rejection, VersionPosition
-from sos.s3.access.authorize import current_admission
 from sos.s3.documents.listing import ListPosition, list_position, page_buckets, seal_token
 from sos.s3.documents.listing_xml import (
     render_list_objects,
@@ -21,9 +20,10 @@ from sos.s3.protocol.xml import render_list_buckets
 
 if TYPE_CHECKING:
     from sos.catalog.schema.results import KeyPage, VersionPage
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.documents.listing import ListParameters
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.routing.operations import (
         BucketOperation,
         ListBuckets,
@@ -39,17 +39,21 @@ class ListingHandlers:
     """Operations that return pages."""
 
     def __init__(
-        self, buckets: BucketService, owners: OwnerCheck, cluster: Cluster, settings: S3Settings
+        self,
+        buckets: BucketService,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
+        settings: S3Settings,
     ) -> None:
         self._buckets = buckets
-        self._owners = owners
+        self._checker = checker
         self._cluster = cluster
         self._settings = settings
         self._region = [("x-amz-bucket-region", settings.region)]
 
     async def list_buckets(self, exchange: Exchange, operation: ListBuckets) -> Response:
         """ListBuckets (S3 API). Own buckets, by name in byte order."""
-        records = await self._buckets.list_all(exchange.access_key)
+        records = await self._buckets.list_all(exchange.session, exchange.access_key)
         if isinstance(records, Rejection):
             raise rejected(records, exchange)
         limits = exchange.key.buckets
@@ -63,10 +67,10 @@ class ListingHandlers:
             region = operation.bucket_region or region
         elif operation.bucket_region not in (None, region):
             records = []
-        facts = self._cluster.facts
+        constants = self._cluster.constants
         page = page_buckets(
             records,
-            secret=facts.token_secret,
+            secret=constants.token_secret,
             prefix=operation.prefix,
             token=operation.continuation_token,
             max_buckets=operation.max_buckets,
@@ -82,24 +86,24 @@ class ListingHandlers:
 
     async def list_objects_v2(self, exchange: Exchange, operation: ListObjectsV2) -> Response:
         """ListObjectsV2 (S3 API)."""
-        facts = self._cluster.facts
+        constants = self._cluster.constants
         position = list_position(
-            facts.token_secret,
+            constants.token_secret,
             token=operation.continuation_token,
             start_after=operation.start_after,
         )
         page = await self._page(exchange, operation, operation.list, position, ends_inside=True)
         token = None
         if page.truncated and page.last is not None:
-            token = seal_token(facts.token_secret, page.last, is_inside=page.ends_early)
-        admission = current_admission()
+            token = seal_token(constants.token_secret, page.last, is_inside=page.ends_early)
+        authorization = exchange.authorization
         return self._response(
             render_list_objects_v2(
                 operation,
                 page,
                 next_token=token,
-                owner_id=admission.owner_id(),
-                others=admission.other_owners(page.objects),
+                owner_id=authorization.owner_id(),
+                others=authorization.other_owners(page.objects),
             ),
             self._region,
         )
@@ -107,13 +111,13 @@ class ListingHandlers:
     async def list_objects(self, exchange: Exchange, operation: ListObjects) -> Response:
         """ListObjects (S3 API), version 1."""
         page = await self._page(exchange, operation, operation.list, ListPosition(operation.marker))
-        admission = current_admission()
+        authorization = exchange.authorization
         return self._response(
             render_list_objects(
                 operation,
                 page,
-                owner_id=admission.owner_id(),
-                others=admission.other_owners(page.objects),
+                owner_id=authorization.owner_id(),
+                others=authorization.other_owners(page.objects),
             ),
             self._region,
         )
@@ -122,9 +126,10 @@ class ListingHandlers:
         self, exchange: Exchange, operation: ListObjectVersions
     ) -> Response:
         """ListObjectVersions (S3 API)."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         parameters = operation.list
         page = await self._buckets.list_versions(
+            exchange.session,
             exchange.access_key,
             operation.bucket,
             prefix=parameters.prefix,
@@ -134,13 +139,13 @@ class ListingHandlers:
         )
         if isinstance(page, Rejection):
             raise rejected(page, exchange, operation.bucket)
-        admission = current_admission()
+        authorization = exchange.authorization
         return self._response(
             render_list_versions(
                 operation,
                 page,
-                owner_id=admission.owner_id(),
-                others=admission.other_owners(page.versions),
+                owner_id=authorization.owner_id(),
+                others=authorization.other_owners(page.versions),
                 ids=self._cluster.version_ids([entry.version for entry in page.versions]),
                 next_id=self._next_id(page),
             )
@@ -156,7 +161,7 @@ class ListingHandlers:
             return None
         if not marker:
             return VersionPosition(key=key)
-        order = parse_place_id(self._cluster.facts.token_secret, marker)
+        order = parse_place_id(self._cluster.constants.token_secret, marker)
         if order is not None:
             return VersionPosition(key=key, version=NULL_VERSION, order=order)
         version = self._cluster.parse_version_id(marker, "version-id-marker")
@@ -167,7 +172,7 @@ class ListingHandlers:
         if last is None or last.version is None:
             return None
         if last.order:
-            return place_id(self._cluster.facts.token_secret, last.order)
+            return place_id(self._cluster.constants.token_secret, last.order)
         return self._cluster.version_id(last.version)
 
     async def _page(
@@ -179,8 +184,9 @@ class ListingHandlers:
         *,
         ends_inside: bool = False,
     ) -> KeyPage:
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         page = await self._buckets.list_keys(
+            exchange.session,
             exchange.access_key,
             operation.bucket,
             prefix=parameters.prefix,

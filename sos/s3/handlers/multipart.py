@@ -8,7 +8,6 @@ from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.catalog.rules.multipart import part_refusal, whole_algorithm
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
-from sos.s3.access.authorize import current_admission
 from sos.s3.documents.lifecycle import abort_headers, expiration_headers
 from sos.s3.documents.multipart_xml import (
     parse_complete,
@@ -44,9 +43,10 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import ListedPart
     from sos.catalog.schema.model import UploadRecord
     from sos.catalog.schema.results import Result
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.upload_admission import Intake
     from sos.s3.routing.operations import (
         AbortMultipartUpload,
@@ -68,22 +68,23 @@ class MultipartHandlers:
     def __init__(
         self,
         uploads: UploadService,
-        owners: OwnerCheck,
-        cluster: Cluster,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
         settings: S3Settings,
         intake: Intake,
     ) -> None:
         self._uploads = uploads
-        self._owners = owners
+        self._checker = checker
         self._cluster = cluster
         self._settings = settings
         self._intake = intake
 
     async def create(self, exchange: Exchange, operation: CreateMultipartUpload) -> Response:
         """CreateMultipartUpload (S3 API)."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
         result = await self._uploads.create(
+            exchange.session,
             CreateUploadRequest(
                 target=target,
                 headers=operation.headers,
@@ -91,7 +92,7 @@ class MultipartHandlers:
                 composite=operation.composite,
                 tags=operation.tags,
                 lock=operation.lock,
-            )
+            ),
         )
         if not isinstance(result, UploadCreated):
             raise self._rejected(result, exchange, target)
@@ -110,9 +111,9 @@ class MultipartHandlers:
         plan = operation.body
         digests = plan.digests
         sent = digests.algorithm if digests.has_checksum else None
-        refusal = part_refusal(upload, sent)
-        if refusal is not None:
-            raise self._rejected(refusal, exchange, target, upload)
+        rejection = part_refusal(upload, sent)
+        if rejection is not None:
+            raise self._rejected(rejection, exchange, target, upload)
         wanted = whole_algorithm(upload)
         if sent is None:
             assert wanted is not None, "a COMPOSITE upload was refused without a checksum"
@@ -121,7 +122,12 @@ class MultipartHandlers:
             digests = digests._replace(also=wanted)
         body = Upload(exchange, plan._replace(digests=digests), self._intake)
         result = await self._uploads.put_part(
-            target, upload, operation.number, body, is_checksum_sent=sent is not None
+            exchange.session,
+            target,
+            upload,
+            operation.number,
+            body,
+            is_checksum_sent=sent is not None,
         )
         if not isinstance(result, Stored):
             raise self._rejected(result, exchange, target, upload)
@@ -134,8 +140,9 @@ class MultipartHandlers:
         """UploadPartCopy (S3 API)."""
         target, upload = await self._find(exchange, operation)
         source = operation.source
-        await self._owners.check(exchange, source.bucket, operation.expected_source_owner)
+        await self._checker.check_owner(exchange, source.bucket, operation.expected_source_owner)
         result = await self._uploads.copy_part(
+            exchange.session,
             PartCopyRequest(
                 target=target,
                 number=operation.number,
@@ -174,10 +181,11 @@ class MultipartHandlers:
 
     async def complete(self, exchange: Exchange, operation: CompleteMultipartUpload) -> Response:
         """CompleteMultipartUpload (S3 API). Its status is final: no bytes are moved."""
-        await self._owners.admit(exchange, operation)
+        await self._checker.check_access(exchange, operation)
         parts = parse_complete(await read_document(exchange, operation.body))
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
         result = await self._uploads.complete(
+            exchange.session,
             CompleteRequest(
                 target=target,
                 upload=operation.upload,
@@ -187,7 +195,7 @@ class MultipartHandlers:
                 composite=operation.composite,
                 size_bytes=operation.size_bytes,
                 invocation=invocation_if(exchange, is_conditional=operation.condition != ALWAYS),
-            )
+            ),
         )
         if isinstance(result, PartRefused):
             raise _part_error(result, parts, operation.upload.hex())
@@ -198,34 +206,38 @@ class MultipartHandlers:
         )
         document = render_complete(target.bucket, target.key, location, result)
         headers = expiration_headers(result.expiry)
-        headers += self._cluster.written_version(result.version)
+        headers += self._cluster.written_version_headers(result.version)
         return xml_response(document, headers)
 
     async def abort(self, exchange: Exchange, operation: AbortMultipartUpload) -> Response:
         """AbortMultipartUpload (S3 API). 204."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
-        result = await self._uploads.abort(target, operation.upload)
+        result = await self._uploads.abort(exchange.session, target, operation.upload)
         if not isinstance(result, Done):
             raise self._rejected(result, exchange, target, upload_id=operation.upload.hex())
         return Response(status=204)
 
     async def list_parts(self, exchange: Exchange, operation: ListParts) -> Response:
         """ListParts (S3 API)."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
         found = await self._uploads.list_parts(
-            target, operation.upload, after=operation.after, limit=operation.max_parts + 1
+            exchange.session,
+            target,
+            operation.upload,
+            after=operation.after,
+            limit=operation.max_parts + 1,
         )
         if isinstance(found, Rejection):
             raise self._rejected(found, exchange, target, upload_id=operation.upload.hex())
-        admission = current_admission()
+        authorization = exchange.authorization
         document = render_list_parts(
             operation,
             found.record,
             found.parts,
-            owner_id=admission.owner_id(),
-            others=admission.other_initiators([found.record]),
+            owner_id=authorization.owner_id(),
+            others=authorization.other_initiators([found.record]),
         )
         return xml_response(
             with_display_names(document, self._settings), abort_headers(found.expiry)
@@ -233,8 +245,9 @@ class MultipartHandlers:
 
     async def list_uploads(self, exchange: Exchange, operation: ListMultipartUploads) -> Response:
         """ListMultipartUploads (S3 API)."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         page = await self._uploads.list_uploads(
+            exchange.session,
             exchange.access_key,
             operation.bucket,
             prefix=operation.list.prefix,
@@ -246,10 +259,10 @@ class MultipartHandlers:
         if isinstance(page, Rejection):
             target = Target(access_key=exchange.access_key, bucket=operation.bucket, key="")
             raise self._rejected(page, exchange, target)
-        admission = current_admission()
-        others = admission.other_initiators(page.uploads)
+        authorization = exchange.authorization
+        others = authorization.other_initiators(page.uploads)
         document = render_list_uploads(
-            operation, page, owner_id=admission.owner_id(), others=others
+            operation, page, owner_id=authorization.owner_id(), others=others
         )
         return xml_response(with_display_names(document, self._settings))
 
@@ -257,9 +270,9 @@ class MultipartHandlers:
         self, exchange: Exchange, operation: UploadOperation
     ) -> tuple[Target, UploadRecord]:
         """The upload that a part is for. Raises: NoSuchUpload, NoSuchBucket, ..."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
-        upload = await self._uploads.find(target, operation.upload)
+        upload = await self._uploads.find(exchange.session, target, operation.upload)
         if isinstance(upload, Rejection):
             raise self._rejected(upload, exchange, target, upload_id=operation.upload.hex())
         return target, upload

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ObjectLock, Stored
 from sos.catalog.schema.results import Rejection
-from sos.s3.access.authorize import current_admission
 from sos.s3.access.policy_context import context_of_lock
 from sos.s3.documents.object_lock import (
     parse_legal_hold,
@@ -16,15 +15,17 @@ from sos.s3.documents.object_lock import (
 )
 from sos.s3.errors import NoSuchObjectLockConfiguration
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.versions import Versions
+from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.service.requests import LockRequest
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster, OwnerCheck
+    from sos.s3.handlers.common import BucketChecker
     from sos.s3.routing.operations import GetObjectLock, PutObjectLock
+    from sos.service.object_reader import ObjectReader
     from sos.service.objects import ObjectService
 
 _LEGAL_HOLD: Final = "legal-hold"
@@ -34,16 +35,21 @@ class LockHandlers:
     """What protects one version of an object."""
 
     def __init__(
-        self, objects: ObjectService, owners: OwnerCheck, cluster: Cluster, clock: Clock
+        self,
+        objects: ObjectService,
+        reader: ObjectReader,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
+        clock: Clock,
     ) -> None:
         self._objects = objects
         self._clock = clock
-        self._owners = owners
-        self._versions = Versions(objects, cluster)
+        self._checker = checker
+        self._versions = VersionFinder(reader, cluster)
 
     async def get(self, exchange: Exchange, operation: GetObjectLock) -> Response:
         """The retention or the legal hold. Raises: NoSuchObjectLockConfiguration, InvalidRequest."""
-        await self._owners.check(exchange, operation.bucket, operation.expected_owner)
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._versions.find(exchange, operation)
         if not found.has_lock:
             raise self._versions.error(Rejection.BUCKET_WITHOUT_LOCK, exchange, operation)
@@ -58,14 +64,14 @@ class LockHandlers:
 
     async def put(self, exchange: Exchange, operation: PutObjectLock) -> Response:
         """Set it; judged by the clock reading of the command."""
-        await self._owners.admit(exchange, operation)
+        await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
         target = self._versions.target(exchange, operation)
         if operation.selector == _LEGAL_HOLD:
             lock = ObjectLock(legal_hold=parse_legal_hold(document))
         else:
             lock = ObjectLock(*parse_retention(document))
-        current_admission().bring_document(context_of_lock(lock, self._clock.wall_ms()))
+        exchange.authorization.add_document_context(context_of_lock(lock, self._clock.wall_ms()))
         request = LockRequest(
             target=target,
             mode=lock.mode,
@@ -73,7 +79,7 @@ class LockHandlers:
             legal_hold=lock.legal_hold,
             bypasses=operation.bypasses,
         )
-        result = await self._objects.put_lock(request)
+        result = await self._objects.put_lock(exchange.session, request)
         if isinstance(result, Rejection):
             raise self._versions.error(result, exchange, operation)
         assert isinstance(result, Stored), f"the catalog answered {type(result).__name__}"

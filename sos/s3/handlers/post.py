@@ -43,11 +43,12 @@ if TYPE_CHECKING:
 
     from sos.base.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord, StoredHeaders
-    from sos.s3.access.authorizer import Admissions
+    from sos.s3.access.authorizer import Authorizer
     from sos.s3.auth.authenticate import Gate
     from sos.s3.auth.post_policy import PostPolicy
-    from sos.s3.exchange import Client, RawBody
-    from sos.s3.handlers.common import Cluster
+    from sos.s3.client import Client
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.exchange import RawBody
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import S3Settings
     from sos.s3.routing.target import Target as RequestTarget
@@ -64,21 +65,21 @@ class PostHandlers:
     def __init__(
         self,
         objects: ObjectService,
-        gate: Gate,
-        admissions: Admissions,
-        cluster: Cluster,
+        authenticator: Gate,
+        authorizer: Authorizer,
+        cluster: ClusterInfo,
         settings: S3Settings,
         clock: Clock,
     ) -> None:
         self._objects = objects
-        self._gate = gate
-        self._admissions = admissions
+        self._authenticator = authenticator
+        self._authorizer = authorizer
         self._cluster = cluster
         self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
 
-    async def admit(
+    async def authorize_form(
         self, head: RequestHead, target: RequestTarget, raw: RawBody, client: Client
     ) -> Callable[[], Awaitable[Response]]:
         """PostObject (S3 API) up to its file. What it returns stores that: 204, 200, 201 or 303, after commit."""
@@ -93,7 +94,7 @@ class PostHandlers:
                 "key", "", message="Bucket POST must contain a field named 'key'."
             )
         client.key = fields["key"]
-        key, policy = await self._signer(fields, bucket, client)
+        key, policy = await self._authenticate(fields, bucket, client)
         fields = expand_file_name(fields, parser.file_name, policy)
         if policy is not None:
             check_policy(policy, fields, bucket=bucket, now_ms=self._clock.wall_ms())
@@ -106,9 +107,11 @@ class PostHandlers:
         )
         acl, headers = _stored_headers(fields)
         lock = parse_lock_headers(fields)
-        asked = _head_for_policies(head, fields)
-        wanted = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
-        self._admissions.begin(key, wanted, asked, client, "" if policy is None else FORM)
+        policy_head = _head_for_policies(head, fields)
+        operation = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
+        session = self._authorizer.begin_form(
+            key, operation, policy_head, client, "" if policy is None else FORM
+        )
         body = _FormFile(
             parser,
             raw,
@@ -123,20 +126,20 @@ class PostHandlers:
             lock=lock,
         )
         subject = Subject(bucket=bucket, key=name, access_key=key.access_key)
-        refusal = await self._objects.check_write(request.target, request.condition)
-        if refusal is not None:
-            raise s3_error_for(refusal, subject)
+        rejection = await self._objects.check_write(session, request.target, request.condition)
+        if rejection is not None:
+            raise s3_error_for(rejection, subject)
 
         async def store() -> Response:
-            result = await self._objects.put(request, body)
+            result = await self._objects.put(session, request, body)
             if isinstance(result, Rejection):
                 raise s3_error_for(result, subject)
             assert isinstance(result, Stored)
-            return self._answer(head, client, fields, bucket, name, result)
+            return self._response(head, client, fields, bucket, name, result)
 
         return store
 
-    async def _signer(
+    async def _authenticate(
         self, fields: Mapping[str, str], bucket: str, client: Client
     ) -> tuple[AccessKeyRecord, PostPolicy | None]:
         """Whose key signed the policy; a form without one is from nobody.
@@ -146,16 +149,16 @@ class PostHandlers:
             client.note_access_key(access_key, is_verified=False)
         claim = parse_form_claim(fields, self._settings)
         if claim is None:
-            await self._gate.admit_nobody(bucket)
+            await self._authenticator.check_anonymous(bucket)
             return ANONYMOUS_KEY, None
-        key = await self._gate.find_key(claim.access_key)
+        key = await self._authenticator.find_key(claim.access_key)
         if key is None or not key.secret_key:
             raise InvalidAccessKeyId(claim.access_key)
         verify_form(claim, key.secret_key, self._keys)
         client.note_access_key(claim.access_key, is_verified=True)
         return key, parse_policy(claim.policy)
 
-    def _answer(
+    def _response(
         self,
         head: RequestHead,
         client: Client,
@@ -169,11 +172,11 @@ class PostHandlers:
             self._settings, client.scheme, head.headers.get("host", ""), bucket, key
         )
         headers = [("ETag", etag), *checksum_headers(result.checksum)]
-        headers += self._cluster.written_version(result.version)
+        headers += self._cluster.written_version_headers(result.version)
         redirect = fields.get("success_action_redirect") or fields.get("redirect", "")
-        elsewhere = _redirect(redirect, urlencode({"bucket": bucket, "key": key, "etag": etag}))
-        if elsewhere is not None:
-            return Response(status=303, headers=[*headers, ("Location", elsewhere)])
+        redirect_url = _redirect(redirect, urlencode({"bucket": bucket, "key": key, "etag": etag}))
+        if redirect_url is not None:
+            return Response(status=303, headers=[*headers, ("Location", redirect_url)])
         headers.append(("Location", location))
         status = _STATUSES.get(fields.get("success_action_status", ""), 204)
         if status != 201:
@@ -274,7 +277,7 @@ class _FormFile:
         self._raw = raw
         self._first = first
         self._running = BodyDigests(plan)
-        self._least, self._greatest = length or (0, OBJECT_BYTES_MAX)
+        self._size_min, self._size_max = length or (0, OBJECT_BYTES_MAX)
         self._digests: UploadDigests | None = None
 
     async def __aiter__(self) -> AsyncGenerator[bytes, None]:
@@ -284,8 +287,8 @@ class _FormFile:
         while True:
             for piece in pieces:
                 size += len(piece)
-                if size > min(self._greatest, OBJECT_BYTES_MAX):
-                    raise EntityTooLarge(str(size), str(self._greatest))
+                if size > min(self._size_max, OBJECT_BYTES_MAX):
+                    raise EntityTooLarge(str(size), str(self._size_max))
                 self._running.update(piece)
                 yield piece
             data = await read_piece(self._raw)
@@ -293,8 +296,8 @@ class _FormFile:
                 break
             pieces = self._parser.feed(data)
         self._parser.finish()
-        if size < self._least:
-            raise EntityTooSmall(str(size), str(self._least))
+        if size < self._size_min:
+            raise EntityTooSmall(str(size), str(self._size_min))
         verified = self._running.finish()
         self._digests = UploadDigests(verified.md5, verified.checksum)
 

@@ -9,31 +9,30 @@ from sos.s3.error_map import Subject, s3_error_for
 from sos.service.requests import Target
 
 if TYPE_CHECKING:
+    from sos.s3.cluster_info import ClusterInfo
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import Cluster
     from sos.s3.routing.operations import VersionOperation
-    from sos.service.objects import ObjectService
+    from sos.service.object_reader import ObjectReader
     from sos.service.requests import Found
 
 
-class Versions:
+class VersionFinder:
     """Finds it, and says why not."""
 
-    def __init__(self, objects: ObjectService, cluster: Cluster) -> None:
-        self._objects = objects
+    def __init__(self, reader: ObjectReader, cluster: ClusterInfo) -> None:
+        self._reader = reader
         self._cluster = cluster
 
     def target(self, exchange: Exchange, operation: VersionOperation) -> Target:
         """Raises: InvalidArgument, for a version id that is not ours."""
-        text = operation.version_id
-        version = None if text is None else self._cluster.parse_version_id(text)
+        version = self._cluster.parse_optional_version(operation.version_id)
         return Target(exchange.access_key, operation.bucket, operation.key, version)
 
     async def find(self, exchange: Exchange, operation: VersionOperation) -> Found:
         """Raises: the error of its absence; a delete marker has no sub-resources."""
         target = self.target(exchange, operation)
-        found = await self._objects.find(target, with_body=False)
+        found = await self._reader.find(exchange.session, target, with_body=False)
         if isinstance(found, Rejection):
             raise self.error(found, exchange, operation)
         if found.record.is_marker:

@@ -5,17 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from sos.s3.access.authorize import WITH_SOURCE
-from sos.s3.access.authorizer import Admissions
+from sos.s3.access.authorizer import Authorizer
 from sos.s3.access.policy_context import PRESIGNED, SIGNED
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
-from sos.s3.handlers.common import Cluster, OwnerCheck
+from sos.s3.handlers.common import BucketChecker
 from sos.s3.handlers.listing import ListingHandlers
 from sos.s3.handlers.multipart import MultipartHandlers
-from sos.s3.handlers.object import ObjectHandlers
 from sos.s3.handlers.object_lock import LockHandlers
+from sos.s3.handlers.object_read import ObjectReadHandlers
+from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.routing import operations as ops
 from sos.s3.routing.empty_values import without_empty_values
@@ -30,10 +32,7 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange, Response
     from sos.s3.http.upload_admission import Intake
     from sos.s3.routing.target import S3Settings
-    from sos.service.buckets import BucketService
-    from sos.service.catalog_client import CatalogAccess
-    from sos.service.multipart import UploadService
-    from sos.service.objects import ObjectService
+    from sos.service.services import Services
 
 
 class Handlers:
@@ -42,28 +41,30 @@ class Handlers:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
-        buckets: BucketService,
-        objects: ObjectService,
-        uploads: UploadService,
+        services: Services,
         gate: Gate,
         settings: S3Settings,
         clock: Clock,
         intake: Intake,
     ) -> None:
-        cluster = Cluster(access)
-        self.admissions = Admissions(cluster, clock)
-        self.forms = PostHandlers(objects, gate, self.admissions, cluster, settings, clock)
-        owners = OwnerCheck(buckets, cluster)
+        sessions, buckets = services.sessions, services.buckets
+        reader, objects = services.reader, services.objects
+        cluster = ClusterInfo(sessions.catalog)
+        checker = BucketChecker(buckets, cluster)
+        self.authorizer = Authorizer(sessions, cluster, clock)
+        self.forms = PostHandlers(objects, gate, self.authorizer, cluster, settings, clock)
         self._settings = settings
-        self._resolver = Resolver(access, self.admissions)
-        self._buckets = BucketHandlers(buckets, owners, cluster, settings)
-        self._listings = ListingHandlers(buckets, owners, cluster, settings)
-        self._objects = ObjectHandlers(objects, owners, cluster, clock, intake)
-        self.settings = SettingHandlers(buckets, owners, settings)
-        self._acls = AclHandlers(buckets, objects, owners, cluster, settings)
-        self._locks = LockHandlers(objects, owners, cluster, clock)
-        self._multipart = MultipartHandlers(uploads, owners, cluster, settings, intake)
+        self._resolver = Resolver(sessions.catalog, self.authorizer)
+        self._buckets = BucketHandlers(buckets, checker, cluster, settings)
+        self._listings = ListingHandlers(buckets, checker, cluster, settings)
+        self._reads = ObjectReadHandlers(reader, checker, cluster, clock)
+        self._writes = ObjectWriteHandlers(
+            objects, services.copies, checker, cluster, clock, intake
+        )
+        self.settings = SettingHandlers(buckets, sessions, checker, settings)
+        self._acls = AclHandlers(buckets, objects, reader, checker, cluster, settings)
+        self._locks = LockHandlers(objects, reader, checker, cluster, clock)
+        self._multipart = MultipartHandlers(services.uploads, checker, cluster, settings, intake)
 
     def dispatch(self, exchange: Exchange) -> Coroutine[Any, Any, Response]:
         """Parse the operation (s3.md 1.0, step 4) and start it. Raises: S3Error and the internal errors.
@@ -71,9 +72,7 @@ class Handlers:
         No coroutine itself: each one more in the chain costs every request, and every wait in it, a little.
         """
         verified = exchange.verified
-        head = without_empty_values(exchange.head)
-        if head is not exchange.head:
-            exchange = exchange._replace(head=head)
+        exchange.head = without_empty_values(exchange.head)
         operation = parse_operation(
             exchange.target,
             exchange.head,
@@ -101,20 +100,20 @@ class Handlers:
         self, exchange: Exchange, operation: ops.Operation, proof: str
     ) -> Coroutine[Any, Any, Response]:
         """Begin the authorization of ``operation`` and call its handler."""
-        self.admissions.begin(exchange.key, operation, exchange.head, exchange.client, proof)
+        self.authorizer.begin(exchange, operation, proof)
         match operation:
             case ops.GetObject():
-                return self._objects.get_object(exchange, operation)
+                return self._reads.get_object(exchange, operation)
             case ops.PutObject():
-                return self._objects.put_object(exchange, operation)
+                return self._writes.put_object(exchange, operation)
             case ops.HeadObject():
-                return self._objects.head_object(exchange, operation)
+                return self._reads.head_object(exchange, operation)
             case ops.DeleteObject():
-                return self._objects.delete_object(exchange, operation)
+                return self._writes.delete_object(exchange, operation)
             case ops.CopyObject():
-                return self._objects.copy_object(exchange, operation)
+                return self._writes.copy_object(exchange, operation)
             case ops.DeleteObjects():
-                return self._objects.delete_objects(exchange, operation)
+                return self._writes.delete_objects(exchange, operation)
             case ops.UploadPart():
                 return self._multipart.upload_part(exchange, operation)
             case ops.UploadPartCopy():
@@ -153,13 +152,13 @@ class Handlers:
             case ops.GetBucketLocation():
                 return self._buckets.get_bucket_location(exchange, operation)
             case ops.GetObjectTagging():
-                return self._objects.get_tagging(exchange, operation)
+                return self._reads.get_tagging(exchange, operation)
             case ops.PutObjectTagging():
-                return self._objects.put_tagging(exchange, operation)
+                return self._writes.put_tagging(exchange, operation)
             case ops.DeleteObjectTagging():
-                return self._objects.delete_tagging(exchange, operation)
+                return self._writes.delete_tagging(exchange, operation)
             case ops.GetObjectAttributes():
-                return self._objects.get_attributes(exchange, operation)
+                return self._reads.get_attributes(exchange, operation)
             case ops.GetObjectAcl():
                 return self._acls.get_object_acl(exchange, operation)
             case ops.PutObjectAcl():

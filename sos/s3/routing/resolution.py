@@ -9,12 +9,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.versions import has_lock
-from sos.s3.access.authorize import Admission, SourceAccess
+from sos.s3.access.authorize import RequestAuthorization, SourceAccess
 from sos.s3.access.limited_keys import allows_key
 
 if TYPE_CHECKING:
     from sos.catalog.store.views import View
-    from sos.s3.access.authorizer import Admissions
+    from sos.s3.access.authorizer import Authorizer
     from sos.s3.exchange import Exchange
     from sos.s3.routing import operations as ops
     from sos.service.catalog_client import CatalogAccess
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 class Resolver:
     """Reads the catalog for the few requests that need it. Each method raises Unavailable."""
 
-    def __init__(self, access: CatalogAccess, admissions: Admissions) -> None:
-        self._access = access
-        self._admissions = admissions
+    def __init__(self, catalog: CatalogAccess, authorizer: Authorizer) -> None:
+        self._catalog = catalog
+        self._authorizer = authorizer
 
     async def choose_source(
-        self, exchange: Exchange, operation: ops.CopyObject | ops.UploadPartCopy, proof: str
+        self, exchange: Exchange, operation: ops.CopyObject | ops.UploadPartCopy, auth_type: str
     ) -> ops.CopyObject | ops.UploadPartCopy:
         """Return the copy with the first reading of its source that the caller can read.
 
@@ -45,17 +45,17 @@ class Resolver:
         def choose(view: View) -> ops.CopyObject | ops.UploadPartCopy:
             missing = []
             for copy in permitted:
-                admission = Admission(
-                    self._admissions, key, copy, exchange.head, exchange.client, proof
+                authorization = RequestAuthorization(
+                    self._authorizer.shared, key, copy, exchange.head, exchange.client, auth_type
                 )
-                access = admission.source_access(view, self._access.lookups)
+                access = authorization.source_access(view, self._catalog.lookups)
                 if access in (SourceAccess.READABLE, SourceAccess.DENIED):
                     return copy
                 if access is SourceAccess.MISSING:
                     missing.append(copy)
             return missing[0] if missing else operation
 
-        return await self._access.read(choose)
+        return await self._catalog.read(choose)
 
     async def drop_needless_bypass(
         self, operation: ops.DeleteObject | ops.DeleteObjects
@@ -69,4 +69,4 @@ class Resolver:
             bucket = view.bucket(operation.bucket)
             return bucket is not None and has_lock(bucket)
 
-        return replace(operation, bypasses=await self._access.read(is_needed))
+        return replace(operation, bypasses=await self._catalog.read(is_needed))

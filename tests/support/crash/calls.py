@@ -59,7 +59,7 @@ class Run:
         """All nodes serve, and there is a bucket."""
         self.cluster.start()
         self.until(self.cluster.is_whole)
-        self.ask(lambda cases: cases.buckets.create(_KEY, BUCKET))
+        self.ask(lambda cases: cases.buckets.create(cases.sessions.internal(), _KEY, BUCKET))
 
     def until(self, condition: Callable[[], bool]) -> None:
         """Raises: AssertionError with how everybody stands, or the first broken promise."""
@@ -87,7 +87,7 @@ class Run:
         data = body_of(self._number, size)
         request = PutRequest(target=_target(key), headers=_HEADERS, condition=condition)
         body = Body(data, 0.0, tells_length=True)
-        answer = self.ask(lambda cases: cases.objects.put(request, body))
+        answer = self.ask(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
         self.stored.pop(key, None)  # unknown, unless it was acknowledged
         if getattr(answer, "etag", None) is not None:
             self.stored[key] = etag_of(data)
@@ -103,7 +103,11 @@ class Run:
         return leader, one, two
 
     def delete(self, key: str) -> None:
-        answer = self.ask(lambda cases: cases.objects.delete(_target(key), WriteCondition()))
+        answer = self.ask(
+            lambda cases: cases.objects.delete(
+                cases.sessions.internal(), _target(key), WriteCondition()
+            )
+        )
         self.stored.pop(key, None)
         if answer is not None and not isinstance(answer, Exception):
             self.stored[key] = ""
@@ -129,10 +133,12 @@ class Run:
 
 async def _read(key: str, cases: UseCases) -> str | Rejection:
     """The ETag of an object that can be read to its end, by its bytes unless it has parts; empty if there is none."""
-    found = await cases.objects.find(_target(key), with_body=True)
+    found = await cases.reader.find(cases.sessions.internal(), _target(key), with_body=True)
     if isinstance(found, Rejection):
         return "" if found is Rejection.NO_SUCH_KEY else found
-    async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+    async with aclosing(
+        cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
+    ) as chunks:
         data = b"".join([bytes(chunk) async for chunk in chunks])
     return found.record.etag if "-" in found.record.etag else etag_of(data)
 

@@ -123,7 +123,12 @@ class Paths:
         cluster.start()
         self._until(cluster.is_serving)
         self._until(cluster.is_whole)
-        self._ask("n1", lambda cases: cases.buckets.create(AccessKeyId(ACCESS_KEY), BUCKET))
+        self._ask(
+            "n1",
+            lambda cases: cases.buckets.create(
+                cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET
+            ),
+        )
         mark("path", "put", "n1", "n2")  # as coordinator, and as replica
         for size in (100, 17_000, 600_000):
             self._put("n1", "key", size)
@@ -181,11 +186,17 @@ class Paths:
 
     def _put(self, name: str, key: str, size: int) -> None:
         request = PutRequest(target=self._target(key), headers=_HEADERS)
-        self._ask(name, lambda cases: cases.objects.put(request, self._body(size)))
+        self._ask(
+            name,
+            lambda cases: cases.objects.put(cases.sessions.internal(), request, self._body(size)),
+        )
 
     def _delete(self, name: str, key: str) -> None:
         target = self._target(key)
-        self._ask(name, lambda cases: cases.objects.delete(target, WriteCondition()))
+        self._ask(
+            name,
+            lambda cases: cases.objects.delete(cases.sessions.internal(), target, WriteCondition()),
+        )
 
     def _hand_over(self) -> None:
         leader = self.cluster.leader()

@@ -20,17 +20,20 @@ def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> A
     data = body_of(0, _PART_BYTES)
     created = ask(
         lambda cases: cases.uploads.create(
-            CreateUploadRequest(target, StoredHeaders(), None, composite=False)
+            cases.sessions.internal(),
+            CreateUploadRequest(target, StoredHeaders(), None, composite=False),
         )
     )
     if not isinstance(created, UploadCreated):
         return created
-    found = ask(lambda cases: cases.uploads.find(target, created.upload))
+    found = ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, created.upload))
     for number in (1, 2):
 
         def put_part(cases: UseCases, number: int = number) -> Any:
             body = Body(data, 0.0, tells_length=True)
-            return cases.uploads.put_part(target, found, number, body, is_checksum_sent=False)
+            return cases.uploads.put_part(
+                cases.sessions.internal(), target, found, number, body, is_checksum_sent=False
+            )
 
         ask(put_part)
     complete = CompleteRequest(
@@ -42,4 +45,4 @@ def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> A
         composite=None,
         size_bytes=None,
     )
-    return ask(lambda cases: cases.uploads.complete(complete))
+    return ask(lambda cases: cases.uploads.complete(cases.sessions.internal(), complete))

@@ -24,7 +24,6 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Rejection, Result, UploadCreated
 from sos.node.gateway import UseCases
-from sos.service.catalog_client import SERVED_INDEX
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
@@ -291,11 +290,15 @@ class Clients:
             condition = WriteCondition(if_none_match_any=True)
         elif op.condition:
             condition = WriteCondition(if_match=op.condition)
-        refusal = await cases.objects.check_write(target, condition, body.expected_bytes)
+        refusal = await cases.objects.check_write(
+            cases.sessions.internal(), target, condition, body.expected_bytes
+        )
         if refusal is not None:
             return written(op, refusal)
         request = PutRequest(target=target, headers=HEADERS, condition=condition)
-        return self._written(op, target, await cases.objects.put(request, body))
+        return self._written(
+            op, target, await cases.objects.put(cases.sessions.internal(), request, body)
+        )
 
     def _written(self, op: Op, target: Target, result: Result) -> Op:
         """As ``written`` of the module; a version that it made is looked at later."""
@@ -308,14 +311,16 @@ class Clients:
     async def _look_back(self, cases: UseCases) -> None:
         """P1, P7: a version that was acknowledged is what it was, whatever was written since."""
         target, etag = self._world.load.choice(self._versions)
-        found = await cases.objects.find(target, with_body=True)
+        found = await cases.reader.find(cases.sessions.internal(), target, with_body=True)
         self._world.count("version_read")
         if isinstance(found, Rejection) or found.record.etag != etag:
             self.recorder.wrong.append(
                 f"P1: version {target.version} of {target.key} is gone: {found}"
             )
             return
-        async with aclosing(cases.objects.read(found, 0, found.record.size_bytes)) as chunks:
+        async with aclosing(
+            cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
+        ) as chunks:
             read = b"".join([bytes(chunk) async for chunk in chunks])
         if read != bytes_of(self.contents[etag]):
             self.recorder.wrong.append(
@@ -324,11 +329,12 @@ class Clients:
 
     async def _delete(self, cases: UseCases, op: Op, target: Target) -> Op:
         condition = WriteCondition(if_match=op.condition or None)
-        return written(op, await cases.objects.delete(target, condition))
+        return written(op, await cases.objects.delete(cases.sessions.internal(), target, condition))
 
     async def _copy(self, cases: UseCases, op: Op, target: Target) -> Op:
-        result = await cases.objects.copy(
-            CopyRequest(target=target, source=target._replace(key=op.source), headers=None)
+        result = await cases.copies.copy(
+            cases.sessions.internal(),
+            CopyRequest(target=target, source=target._replace(key=op.source), headers=None),
         )
         if result is Rejection.NO_SUCH_SOURCE_KEY:
             return replace(op, answer=None)
@@ -342,10 +348,10 @@ class Clients:
         Perhaps a part comes twice, and perhaps one that the object does not use.
         """
         request = CreateUploadRequest(target, HEADERS, None, composite=False)
-        created = await cases.uploads.create(request)
+        created = await cases.uploads.create(cases.sessions.internal(), request)
         if not isinstance(created, UploadCreated):
             raise Refused(str(created))
-        upload = await cases.uploads.find(target, created.upload)
+        upload = await cases.uploads.find(cases.sessions.internal(), target, created.upload)
         if isinstance(upload, Rejection):
             self.recorder.wrong.append(f"P8: upload of {op.id} is not found: {upload}")
             raise Refused(str(upload))
@@ -357,7 +363,9 @@ class Clients:
             sent.append((len(parts) + 1, self._piece()))
         for number, piece in sent:
             body = self._body(piece)
-            await cases.uploads.put_part(target, upload, number, body, is_checksum_sent=False)
+            await cases.uploads.put_part(
+                cases.sessions.internal(), target, upload, number, body, is_checksum_sent=False
+            )
         complete = CompleteRequest(
             target=target,
             upload=created.upload,
@@ -369,10 +377,14 @@ class Clients:
             composite=None,
             size_bytes=None,
         )
-        return self._written(op, target, await cases.uploads.complete(complete))
+        return self._written(
+            op, target, await cases.uploads.complete(cases.sessions.internal(), complete)
+        )
 
     async def _list(self, cases: UseCases, op: Op, group: Group) -> Op:
+        session = cases.sessions.internal()
         page = await cases.buckets.list_keys(
+            session,
             AccessKeyId("AKROOT"),
             BUCKET,
             prefix=group.prefix,
@@ -383,7 +395,7 @@ class Clients:
         if isinstance(page, Rejection):
             raise Refused(str(page))
         listed = {one.key: one.etag for one in page.objects}
-        return replace(op, listed=listed, position=(SERVED_INDEX.get(), 0))
+        return replace(op, listed=listed, position=(session.served_index, 0))
 
     def _range_of(self, size: int) -> tuple[int, int]:
         self._world.count("range_read")
@@ -397,8 +409,9 @@ class Clients:
                 await self._look_back(cases)
         lost_index = -1
         for _ in range(_READ_ATTEMPTS):
-            found = await cases.objects.find(target, with_body=True)
-            position = (SERVED_INDEX.get(), 0)
+            session = cases.sessions.internal()
+            found = await cases.reader.find(session, target, with_body=True)
+            position = (session.served_index, 0)
             if found is Rejection.NO_SUCH_KEY:
                 return replace(op, position=position)
             if isinstance(found, Rejection):
@@ -413,7 +426,9 @@ class Clients:
                 start, stop = self._range_of(stop)
             read = b""
             try:
-                async with aclosing(cases.objects.read(found, start, stop)) as chunks:
+                async with aclosing(
+                    cases.reader.read(cases.sessions.internal(), found, start, stop)
+                ) as chunks:
                     async for chunk in chunks:
                         read += chunk
             except Corruption as error:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.commands import DeleteEntry, ListedPart
 from sos.catalog.schema.model import AccessKeyId, Stored, UploadId, WriteCondition
 from sos.catalog.schema.results import DeletedMany, Rejection, UploadCreated
-from sos.service.catalog_client import SERVED_INDEX
 from sos.service.requests import CompleteRequest, CreateUploadRequest, PutRequest, Target
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder
@@ -94,7 +93,14 @@ class Visitors:
 
         async def work() -> Sequence[Op]:
             body = Body(body_of(*piece), 0.0, tells_length=True)
-            return [written(op, await cases.objects.put(PutRequest(target, HEADERS), body))]
+            return [
+                written(
+                    op,
+                    await cases.objects.put(
+                        cases.sessions.internal(), PutRequest(target, HEADERS), body
+                    ),
+                )
+            ]
 
         return [op], work
 
@@ -110,7 +116,9 @@ class Visitors:
             entries.append(DeleteEntry(key=key, etag=op.condition or None))
 
         async def work() -> Sequence[Op]:
-            result = await cases.objects.delete_many(_KEY, BUCKET, tuple(entries))
+            result = await cases.objects.delete_many(
+                cases.sessions.internal(), _KEY, BUCKET, tuple(entries)
+            )
             if not isinstance(result, DeletedMany):
                 raise Refused(str(result))
             self._world.count("deleted_together")
@@ -136,8 +144,16 @@ class Visitors:
         assert cases is not None
 
         async def work() -> Sequence[Op]:
+            session = cases.sessions.internal()
             page = await cases.buckets.list_keys(
-                _KEY, BUCKET, prefix="", delimiter="", after=after, limit=size, ends_inside=True
+                session,
+                _KEY,
+                BUCKET,
+                prefix="",
+                delimiter="",
+                after=after,
+                limit=size,
+                ends_inside=True,
             )
             if isinstance(page, Rejection):
                 raise Refused(str(page))
@@ -150,7 +166,7 @@ class Visitors:
                     last=page.last if page.truncated else None,
                     listed=tuple((one.key, one.etag) for one in page.objects),
                     node=gateway.machine.name,
-                    position=(SERVED_INDEX.get(), 0),
+                    position=(session.served_index, 0),
                 )
             )
             return []
@@ -185,18 +201,19 @@ class Visitors:
 
         async def prepare() -> Sequence[Op]:
             created = await cases.uploads.create(
-                CreateUploadRequest(target, HEADERS, None, composite=False)
+                cases.sessions.internal(),
+                CreateUploadRequest(target, HEADERS, None, composite=False),
             )
             if not isinstance(created, UploadCreated):
                 raise Refused(str(created))
-            upload = await cases.uploads.find(target, created.upload)
+            upload = await cases.uploads.find(cases.sessions.internal(), target, created.upload)
             if isinstance(upload, Rejection):
                 self._recorder.wrong.append(f"P8: upload of {key} is not found: {upload}")
                 raise Refused(str(upload))
             for number, piece in enumerate(content, start=1):
                 body = Body(body_of(*piece), 0.0, tells_length=True)
                 done = await cases.uploads.put_part(
-                    target, upload, number, body, is_checksum_sent=False
+                    cases.sessions.internal(), target, upload, number, body, is_checksum_sent=False
                 )
                 if isinstance(done, Rejection):
                     raise Refused(str(done))
@@ -234,6 +251,7 @@ class Visitors:
 
         async def work() -> Sequence[Op]:
             result = await cases.uploads.complete(
+                cases.sessions.internal(),
                 CompleteRequest(
                     target=target,
                     upload=upload,
@@ -242,7 +260,7 @@ class Visitors:
                     checksum=None,
                     composite=None,
                     size_bytes=None,
-                )
+                ),
             )
             if result is Rejection.NO_SUCH_UPLOAD:
                 self._world.count("complete_too_late")
@@ -259,7 +277,7 @@ class Visitors:
         op = replace(op, upload=upload.hex())
 
         async def work() -> Sequence[Op]:
-            result = await cases.uploads.abort(target, upload)
+            result = await cases.uploads.abort(cases.sessions.internal(), target, upload)
             if isinstance(result, Rejection) and result is not Rejection.NO_SUCH_UPLOAD:
                 raise Refused(str(result))
             self._world.count("aborted")
@@ -273,7 +291,9 @@ class Visitors:
         op = replace(op, upload=upload.hex())
 
         async def work() -> Sequence[Op]:
-            found = await cases.uploads.list_parts(target, upload, after=0, limit=10)
+            found = await cases.uploads.list_parts(
+                cases.sessions.internal(), target, upload, after=0, limit=10
+            )
             if isinstance(found, Rejection) and found is not Rejection.NO_SUCH_UPLOAD:
                 raise Refused(str(found))
             return [replace(op, listed=None if isinstance(found, Rejection) else {})]

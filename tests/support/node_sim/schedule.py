@@ -194,9 +194,14 @@ def _begin(cluster: Cluster, clients: int | None) -> Clients:
         cluster.watch.fail("P17", "the cluster did not form")
     cluster.watch.check()
     key = AccessKeyId(ACCESS_KEY)
-    _make(cluster, lambda cases: cases.buckets.create(key, BUCKET))
+    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, BUCKET))
     if load.random() < _VERSIONED_SHARE:
-        _make(cluster, lambda cases: cases.buckets.set_versioning(key, BUCKET, Versioning.ENABLED))
+        _make(
+            cluster,
+            lambda cases: cases.buckets.set_versioning(
+                cases.sessions.internal(), key, BUCKET, Versioning.ENABLED
+            ),
+        )
     count, pause_s = load.choice([2, 4]), load.choice([0.05, 0.2, 0.4])
     if clients is not None:
         count, pause_s = clients, 0.05

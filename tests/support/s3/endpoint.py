@@ -44,13 +44,10 @@ from sos.s3.http.server import HttpServer
 from sos.s3.http.upload_admission import Intake
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.routing.target import S3Settings
-from sos.service.bodies import BodyStore
-from sos.service.buckets import BucketService
 from sos.service.catalog_client import CatalogAccess
-from sos.service.multipart import UploadService
-from sos.service.objects import ObjectService
 from sos.service.peers import MemberAddresses
 from sos.service.server_side_copy import Copier
+from sos.service.services import Services
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.unreached import Unreached
 
@@ -175,7 +172,7 @@ class Endpoint:
     link: DirectLink
     store: CatalogStore
     files: BlobFiles
-    objects: ObjectService
+    services: Services
     server: HttpServer
     data: Path
     loop: asyncio.AbstractEventLoop
@@ -289,15 +286,15 @@ class _Parts:
             is_named=access.is_named,
             on_late_holder=lambda blob, node: None,
         )
-        bodies = BodyStore(access, members=members, writer=writer, reader=reader, ids=ids)
-        copier = Copier(new_hasher, self._executor)
-        objects = ObjectService(
-            access, bodies=bodies, copier=copier, members=members, reader=reader, clock=clock
+        services = Services.build(
+            access,
+            members=members,
+            blob_writer=writer,
+            blob_reader=reader,
+            copier=Copier(new_hasher, self._executor),
+            clock=clock,
+            ids=ids,
         )
-        uploads = UploadService(
-            access, bodies=bodies, copier=copier, objects=objects, clock=clock, ids=ids
-        )
-        buckets = BucketService(access, clock)
         app = S3App(
             settings=self._settings,
             ids=ids,
@@ -308,10 +305,7 @@ class _Parts:
         )
         gate = Gate(access, settings=self._settings, clock=clock)
         handlers = Handlers(
-            access=access,
-            buckets=buckets,
-            objects=objects,
-            uploads=uploads,
+            services=services,
             gate=gate,
             settings=self._settings,
             clock=clock,
@@ -331,7 +325,7 @@ class _Parts:
             link=link,
             store=self._store,
             files=self._files,
-            objects=objects,
+            services=services,
             server=self._server,
             data=data,
             loop=asyncio.get_running_loop(),

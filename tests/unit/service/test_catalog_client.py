@@ -26,6 +26,7 @@ from sos.catalog.store.views import View
 from sos.link.protocol import Barrier
 from sos.service.buckets import BucketService
 from sos.service.catalog_client import CatalogAccess
+from sos.service.session import SessionFactory
 from sos.workers.inline_repair import put_back_rotten
 from tests.support.faults.corruption import write_over
 from tests.support.s3.endpoint import DirectLink, StoreViews
@@ -162,19 +163,18 @@ def _damaged(view: View) -> str:
 
 
 def _asks_another(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
-    return access.look(_damaged, elsewhere=lambda: asyncio.sleep(takes_s, "answer"))
+    return access.look(_damaged, fallback=lambda: asyncio.sleep(takes_s, "answer"))
 
 
 def test_damage_is_reported_once_the_answers_under_way_have_come(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """P7: the report ends the node, and with it every request; one that another member never answers does not put it off."""
-    monkeypatch.setattr("sos.service.catalog_client._LAST_ANSWER_S", 0.01)
 
     async def scenario() -> None:
         link, reported = OneRound(7), asyncio.Event()
         monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
-        access = CatalogAccess(cast(Any, link), Reader())
+        access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
         never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
 
         await asyncio.gather(_asks_another(access, takes_s=0), _asks_another(access, takes_s=0.04))
@@ -186,19 +186,18 @@ def test_damage_is_reported_once_the_answers_under_way_have_come(
     asyncio.run(scenario())
 
 
-def test_damage_that_reads_may_miss_waits_for_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_damage_that_reads_may_miss_waits_for_nobody() -> None:
     """P7: beside a row that is out of place others may be old, each with a sound checksum."""
-    monkeypatch.setattr("sos.service.catalog_client._LAST_ANSWER_S", 0.01)
 
     def misplaced(view: View) -> str:
         raise Corruption("page")
 
     async def scenario() -> None:
         link = OneRound(7)
-        access = CatalogAccess(cast(Any, link), Reader())
+        access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
         never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
 
-        await access.look(misplaced, elsewhere=lambda: asyncio.sleep(0, "answer"))
+        await access.look(misplaced, fallback=lambda: asyncio.sleep(0, "answer"))
         await _asks_another(access, takes_s=0.04)
 
         assert link.damage == ["page"]
@@ -313,10 +312,11 @@ class BusyLink(DirectLink):
 def test_a_page_is_of_one_moment(tmp_path: Path) -> None:
     """P6: all keys of a page are those of one state, however much is written meanwhile."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
-    buckets = BucketService(CatalogAccess(BusyLink(store), StoreViews(store)), ManualClock())
+    session = SessionFactory(CatalogAccess(BusyLink(store), StoreViews(store))).internal()
+    buckets = BucketService(ManualClock())
 
     page = asyncio.run(
-        buckets.list_keys(ROOT, "bucket", prefix="", delimiter="", after="", limit=2)
+        buckets.list_keys(session, ROOT, "bucket", prefix="", delimiter="", after="", limit=2)
     )
 
     assert isinstance(page, KeyPage)
@@ -331,11 +331,12 @@ def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
     store = CatalogStore.create(tmp_path / "catalog", formation())
     made = [CreateAccount(account=one, name=one[:2], created_ms=1) for one in (team, other)]
     store.apply([Log().entry(*made)])
-    buckets = BucketService(CatalogAccess(DirectLink(store), StoreViews(store)), ManualClock())
+    session = SessionFactory(CatalogAccess(DirectLink(store), StoreViews(store))).internal()
+    buckets = BucketService(ManualClock())
     known = {team, account_number(team), root, account_number(root)}
     unknown = {team[:-1] + "b", root[:16] + "e" * 48, team[:32], "0" * 12}
 
-    assert asyncio.run(buckets.find_accounts(ROOT, known | unknown)) == frozenset(known)
+    assert asyncio.run(buckets.find_accounts(session, ROOT, known | unknown)) == frozenset(known)
     store.close()
 
 
@@ -356,10 +357,11 @@ def test_only_a_bucket_that_goes_with_thousands_of_uploads_takes_a_new_level(
     run(store, log, create_bucket("many"), *uploads, replace(put("k"), bucket="many"))
     run(store, log, create_bucket("few"), replace(uploads[0], bucket="few"))
     link = DirectLink(store)
-    buckets = BucketService(CatalogAccess(link, StoreViews(store)), ManualClock())
+    session = SessionFactory(CatalogAccess(link, StoreViews(store))).internal()
+    buckets = BucketService(ManualClock())
 
     def deleted(bucket: str) -> tuple[Result, bool]:
-        result = asyncio.run(buckets.delete(ROOT, bucket))
+        result = asyncio.run(buckets.delete(session, ROOT, bucket))
         with store.view() as view:
             return result, view.level() == SIXTH
 

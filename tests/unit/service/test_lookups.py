@@ -39,7 +39,7 @@ def test_one_lookup_serves_while_the_catalog_stands_still() -> None:
     view = FakeView(5, enabled=True, has_bucket=False)
 
     for _ in range(3):
-        assert lookups.may_ask(cast("Any", view), KEY)
+        assert lookups.is_valid_key(cast("Any", view), KEY)
         assert lookups.bucket(cast("Any", view), "b") is None
 
     assert view.count == 2
@@ -49,20 +49,20 @@ def test_a_view_that_moved_is_looked_at_again() -> None:
     """A revoked key and a deleted bucket are seen by the first view that holds the change."""
     lookups = Lookups()
     before = cast("Any", FakeView(5, enabled=True, has_bucket=True))
-    assert lookups.may_ask(before, KEY)
+    assert lookups.is_valid_key(before, KEY)
     assert lookups.bucket(before, "b") is not None
 
     after = cast("Any", FakeView(6, enabled=False, has_bucket=False))
 
-    assert not lookups.may_ask(after, KEY)
+    assert not lookups.is_valid_key(after, KEY)
     assert lookups.bucket(after, "b") is None
 
 
 def test_an_installed_snapshot_is_another_catalog() -> None:
     """Another generation at the same index is looked at again."""
     lookups = Lookups()
-    assert lookups.may_ask(cast("Any", FakeView(5, enabled=True, has_bucket=True)), KEY)
+    assert lookups.is_valid_key(cast("Any", FakeView(5, enabled=True, has_bucket=True)), KEY)
 
     installed = FakeView(5, enabled=False, has_bucket=True, generation=2)
 
-    assert not lookups.may_ask(cast("Any", installed), KEY)
+    assert not lookups.is_valid_key(cast("Any", installed), KEY)

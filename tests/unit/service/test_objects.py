@@ -34,12 +34,11 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.link.protocol import Barrier, NodeState
-from sos.service.bodies import BodyStore
 from sos.service.catalog_client import CatalogAccess
-from sos.service.objects import ObjectService
 from sos.service.peers import MemberAddresses
 from sos.service.requests import CopyRequest, Found, PutRequest, Target, UploadDigests
 from sos.service.server_side_copy import Copier
+from sos.service.services import Services
 from tests.support.faults.points import armed
 from tests.support.samples.members import member
 
@@ -171,29 +170,26 @@ class Body:
         return UploadDigests(md5=b"m" * 16, checksum=CHECKSUM)
 
 
-def service(
+def build(
     link: ScriptedLink,
     writer: RecordingWriter,
     reader: ScriptedReader | None = None,
     *,
     copier: Copier | None = None,
-) -> ObjectService:
-    access, members = CatalogAccess(link, cast("Any", None)), MemberAddresses(link)
-    blobs = cast("BlobReader", reader or ScriptedReader())
-    return ObjectService(
-        access,
-        bodies=BodyStore(
-            access,
-            members=members,
-            writer=cast("BlobWriter", writer),
-            reader=blobs,
-            ids=ManualIds(),
-        ),
+) -> Services:
+    return Services.build(
+        CatalogAccess(link, cast("Any", None)),
+        members=MemberAddresses(link),
+        blob_writer=cast("BlobWriter", writer),
+        blob_reader=cast("BlobReader", reader or ScriptedReader()),
         copier=cast("Copier", copier),
-        members=members,
-        reader=blobs,
         clock=ManualClock(),
+        ids=ManualIds(),
     )
+
+
+def put(services: Services, body: Body) -> Result:
+    return asyncio.run(services.objects.put(services.sessions.internal(), PUT, body))
 
 
 @pytest.mark.parametrize("announced", [True, False])
@@ -203,7 +199,7 @@ def test_small_bodies_travel_in_the_command(size: int, announced: bool) -> None:
     link, writer = ScriptedLink(STORED), RecordingWriter()
     data = b"s" * size
 
-    result = asyncio.run(service(link, writer).put(PUT, Body(data, announced=announced)))
+    result = put(build(link, writer), Body(data, announced=announced))
 
     (command,) = link.commands
     assert isinstance(command, PutObject)
@@ -223,7 +219,7 @@ def test_large_bodies_are_durable_before_the_command_names_them(announced: bool)
     """The command names a blob and the holders that made it durable (design 5.4)."""
     link, writer = ScriptedLink(STORED), RecordingWriter()
 
-    asyncio.run(service(link, writer).put(PUT, Body(LARGE, announced=announced)))
+    put(build(link, writer), Body(LARGE, announced=announced))
 
     (command,) = link.commands
     assert isinstance(command, PutObject)
@@ -239,7 +235,7 @@ def test_a_body_that_fails_is_never_proposed(size: int) -> None:
     link, writer = ScriptedLink(), RecordingWriter()
 
     with pytest.raises(ValueError, match="digest"):
-        asyncio.run(service(link, writer).put(PUT, Body(b"x" * size, failure=ValueError("digest"))))
+        put(build(link, writer), Body(b"x" * size, failure=ValueError("digest")))
 
     assert link.commands == []
 
@@ -258,13 +254,13 @@ def test_a_body_that_fails_is_never_proposed(size: int) -> None:
 def test_only_what_is_certainly_refused_is_dropped(answer: Result | Exception, drops: bool) -> None:
     """After an unknown outcome the holders keep the blob: the sweep decides (design 5.6)."""
     link, writer = ScriptedLink(answer), RecordingWriter()
-    work = service(link, writer).put(PUT, Body(LARGE))
+    services = build(link, writer)
 
     if isinstance(answer, Exception):
         with pytest.raises(type(answer)):
-            asyncio.run(work)
+            put(services, Body(LARGE))
     else:
-        assert asyncio.run(work) is answer
+        assert put(services, Body(LARGE)) is answer
 
     assert bool(writer.dropped) == drops
 
@@ -273,7 +269,7 @@ def test_too_few_holders_write_the_bytes_again_as_another_blob() -> None:
     """HOLDERS_TOO_FEW: more copies, a new command; the first blob is dropped (design 5.4)."""
     link, writer = ScriptedLink(Rejection.HOLDERS_TOO_FEW, STORED), RecordingWriter()
 
-    result = asyncio.run(service(link, writer).put(PUT, Body(LARGE)))
+    result = put(build(link, writer), Body(LARGE))
 
     first, second = link.commands
     assert isinstance(first, PutObject)
@@ -293,7 +289,7 @@ def test_bytes_that_cannot_be_read_again_are_a_definite_refusal(failure: Excepti
     reader = ScriptedReader(failure=failure)
 
     with pytest.raises(Unavailable):
-        asyncio.run(service(link, writer, reader).put(PUT, Body(LARGE)))
+        put(build(link, writer, reader), Body(LARGE))
 
     assert writer.dropped == reader.asked
 
@@ -302,7 +298,7 @@ def test_too_few_holders_again_and_again_end_in_a_refusal() -> None:
     """A write does not go round for ever."""
     link, writer = ScriptedLink(*[Rejection.HOLDERS_TOO_FEW] * 9), RecordingWriter()
 
-    result = asyncio.run(service(link, writer).put(PUT, Body(LARGE)))
+    result = put(build(link, writer), Body(LARGE))
 
     assert result is Rejection.HOLDERS_TOO_FEW
     assert len(writer.dropped) == len(writer.written)
@@ -331,9 +327,11 @@ def copying(
         algorithm=CHECKSUM.algorithm,
     )
     with ThreadPoolExecutor(1) as executor:
-        objects = service(link, RecordingWriter(), copier=Copier(lambda _: Hash(), executor))
-        objects.find = find  # type: ignore[method-assign]
-        return asyncio.run(objects.copy(request)), link.commands
+        services = build(link, RecordingWriter(), copier=Copier(lambda _: Hash(), executor))
+        services.reader.find = find  # type: ignore[method-assign]
+        return asyncio.run(
+            services.copies.copy(services.sessions.internal(), request)
+        ), link.commands
 
 
 def found(commit_index: int, data: bytes) -> Found:
@@ -368,14 +366,15 @@ def test_a_copy_whose_source_changed_starts_over() -> None:
 def test_a_gateway_that_dies_after_a_delete_has_deleted() -> None:
     """Scenario 5 for DELETE: at ``delete.after_commit`` the answer is lost, and a plain retry is a success."""
     link = ScriptedLink(Done(), Done())
-    work = service(link, RecordingWriter())
+    services = build(link, RecordingWriter())
+    session = services.sessions.internal()
     failpoints.arm(armed("delete.after_commit=eio"), test_mode=True)
     try:
         with pytest.raises(OSError, match=r"delete\.after_commit"):
-            asyncio.run(work.delete(TARGET, ALWAYS))
+            asyncio.run(services.objects.delete(session, TARGET, ALWAYS))
     finally:
         failpoints.arm(None, test_mode=False)
     assert link.answers == [Done()]  # the command was committed before the point
 
-    assert asyncio.run(work.delete(TARGET, ALWAYS)) == Done()
+    assert asyncio.run(services.objects.delete(session, TARGET, ALWAYS)) == Done()
     assert [type(command) for command in link.commands] == [DeleteObject, DeleteObject]

@@ -1,0 +1,44 @@
+"""The sender of a request, as authentication and authorization see it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from sos.service.session import CatalogSession
+
+
+class Client(Protocol):
+    """The peer of the connection, or the client that a trusted proxy names.
+
+    ``sos.s3.request_log.RequestRecord`` implements this protocol.
+    """
+
+    key: str  # the object key for the request log; the PostObject handler sets it
+    session: CatalogSession | None  # set by the authorizer, for the ``x-sos-index`` header
+
+    @property
+    def address(self) -> str:
+        """The IP address. It is empty if a trusted proxy withholds it."""
+        ...
+
+    @property
+    def tls_version(self) -> str:
+        """The TLS version, such as ``1.3``. It is empty without TLS and behind a trusted proxy."""
+        ...
+
+    @property
+    def scheme(self) -> str:
+        """The scheme that the client used: ``http`` or ``https``."""
+        ...
+
+    def note_admitted(self) -> None:
+        """Stop counting the connection as unauthenticated.
+
+        This is called when a request is signed, or is allowed without a signature.
+        """
+        ...
+
+    def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
+        """Record the access key for the request log, and whether its signature was verified."""
+        ...

@@ -1,0 +1,272 @@
+"""GetObject, HeadObject, GetObjectTagging and GetObjectAttributes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import Corruption
+from sos.catalog.schema.model import STANDARD_CLASS, ObjectLock, StoredHeaders
+from sos.catalog.schema.results import Rejection
+from sos.s3.documents.attributes import render_attributes
+from sos.s3.documents.lifecycle import expiration_headers
+from sos.s3.documents.object_lock import lock_headers
+from sos.s3.documents.tagging import render_tagging
+from sos.s3.errors import MethodNotAllowed, NoSuchKey
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import DELETE_MARKER_HEADER, rejected
+from sos.s3.protocol.checksums import (
+    COMPOSITE,
+    FULL_OBJECT,
+    TYPE_HEADER,
+    checksum_header,
+    checksum_headers,
+)
+from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
+from sos.s3.protocol.dates import format_http_date
+from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
+from sos.service.requests import Target
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import ObjectRecord
+    from sos.s3.access.authorize import RequestAuthorization
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.errors import S3Error
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import BucketChecker
+    from sos.s3.routing.operations import (
+        GetObject,
+        GetObjectAttributes,
+        GetObjectTagging,
+        HeadObject,
+        ReadOperation,
+        VersionOperation,
+    )
+    from sos.service.object_reader import ObjectReader
+    from sos.service.requests import Found
+
+PLAIN: Final = StoredHeaders()
+# A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
+_READ_ATTEMPTS_MAX: Final = 3
+
+
+class ObjectReadHandlers:
+    """The operations that read an object or its metadata."""
+
+    def __init__(
+        self, reader: ObjectReader, checker: BucketChecker, cluster: ClusterInfo, clock: Clock
+    ) -> None:
+        self._reader = reader
+        self._checker = checker
+        self._cluster = cluster
+        self._clock = clock
+
+    async def get_object(self, exchange: Exchange, operation: GetObject) -> Response:
+        """GetObject (S3 API). Every byte of the answer was verified before it leaves."""
+        lost_index = -1
+        for _ in range(_READ_ATTEMPTS_MAX):
+            found = await self._find(exchange, operation, with_body=True)
+            plan = self._plan(exchange, operation, found)
+            if plan.status == 304 or found.data is not None:
+                data = found.data or b""
+                whole = plan.stop - plan.start == len(data)
+                body = data if whole else data[plan.start : plan.stop]
+                return Response(status=plan.status, headers=plan.headers, body=body)
+            try:
+                stream = await self._reader.open(exchange.session, found, plan.start, plan.stop)
+            except Corruption:
+                # Gone everywhere before the first byte: damage only if the key still names it.
+                if found.record.commit_index == lost_index:
+                    raise
+                lost_index = found.record.commit_index
+                continue
+            return Response(
+                status=plan.status,
+                headers=plan.headers,
+                stream=stream,
+                content_length=plan.stop - plan.start,
+            )
+        raise Corruption("the object was replaced over and over while it was read")
+
+    async def head_object(self, exchange: Exchange, operation: HeadObject) -> Response:
+        """HeadObject (S3 API). As GetObject, without a body."""
+        found = await self._find(exchange, operation, with_body=False)
+        plan = self._plan(exchange, operation, found)
+        return Response(
+            status=plan.status, headers=plan.headers, content_length=plan.stop - plan.start
+        )
+
+    async def _find(
+        self, exchange: Exchange, operation: ReadOperation, *, with_body: bool
+    ) -> Found:
+        if operation.expected_owner is not None:
+            await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        target = Target(
+            exchange.access_key,
+            operation.bucket,
+            operation.key,
+            self._cluster.parse_optional_version(operation.version_id),
+        )
+        # The session authorizes the request in the same view that finds the object.
+        found = await self._reader.find(
+            exchange.session,
+            target,
+            with_body=with_body,
+            part_number=operation.conditions.part_number,
+        )
+        if isinstance(found, Rejection):
+            raise rejected(found, exchange, operation.bucket, operation.key, operation.version_id)
+        if found.record.is_marker:
+            raise self._marker_error(exchange, operation, found.record)
+        return found
+
+    # --- tags and attributes ------------------------------------------------------------------
+    async def get_tagging(self, exchange: Exchange, operation: GetObjectTagging) -> Response:
+        """GetObjectTagging (S3 API). An empty set for an object without tags."""
+        found = await self._find_version(exchange, operation)
+        return xml_response(render_tagging(found.record.tags), self._version_headers(found))
+
+    async def get_attributes(self, exchange: Exchange, operation: GetObjectAttributes) -> Response:
+        """GetObjectAttributes (S3 API)."""
+        found = await self._find_version(exchange, operation)
+        record = found.record
+        parts = await self._reader.list_parts(
+            exchange.session, found, after=operation.after, limit=operation.max_parts + 1
+        )
+        document = render_attributes(
+            operation.wanted,
+            record,
+            parts,
+            after=operation.after,
+            max_parts=operation.max_parts,
+        )
+        modified = ("Last-Modified", format_http_date(record.modified_ms // 1000))
+        return xml_response(document, [modified, *self._version_headers(found)])
+
+    async def _find_version(self, exchange: Exchange, operation: VersionOperation) -> Found:
+        """Raises: as ``get_object``."""
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        version = self._cluster.parse_optional_version(operation.version_id)
+        target = Target(exchange.access_key, operation.bucket, operation.key, version)
+        found = await self._reader.find(exchange.session, target, with_body=False)
+        if isinstance(found, Rejection):
+            raise rejected(found, exchange, operation.bucket, operation.key, operation.version_id)
+        if found.record.is_marker:
+            raise self._marker_error(exchange, operation, found.record)
+        return found
+
+    def _version_headers(self, found: Found) -> list[tuple[str, str]]:
+        return [self._cluster.version_header(found.record.version)] if found.is_versioned else []
+
+    def _marker_error(
+        self, exchange: Exchange, operation: ReadOperation | VersionOperation, record: ObjectRecord
+    ) -> S3Error:
+        """A delete marker is no object: 404 as the current version, 405 by its own id (s3.md 1.1.5)."""
+        headers = (DELETE_MARKER_HEADER, self._cluster.version_header(record.version))
+        if operation.version_id is None:
+            return NoSuchKey(operation.key, headers=headers)
+        modified = ("Last-Modified", format_http_date(record.modified_ms // 1000))
+        return MethodNotAllowed(
+            exchange.head.method,
+            "DeleteMarker",
+            headers=(*headers, modified, ("Allow", "DELETE")),
+        )
+
+    def _plan(self, exchange: Exchange, operation: ReadOperation, found: Found) -> _ReadPlan:
+        """Status, headers and range of the answer. Raises: PreconditionFailed, InvalidRange, ..."""
+        record, span = found.record, found.span
+        outcome = evaluate_read(
+            operation.conditions,
+            etag=record.etag,
+            modified_ms=record.modified_ms,
+            size_bytes=record.size_bytes,
+            now_ms=self._clock.wall_ms(),
+            part_count=record.part_count,
+            span=None if span is None else (span.start, span.stop),
+        )
+        headers = [
+            ("Last-Modified", format_http_date(record.modified_ms // 1000)),
+            ("ETag", f'"{record.etag}"'),
+        ]
+        if found.is_versioned:
+            headers.append(self._cluster.version_header(record.version))
+        stored = record.headers
+        if isinstance(outcome, NotModified):
+            if stored.cache_control is not None:
+                headers.append(("Cache-Control", stored.cache_control))
+            if stored.expires is not None:
+                headers.append(("Expires", stored.expires))
+            return _ReadPlan(304, headers, 0, 0)
+        headers.append(("Accept-Ranges", "bytes"))
+        if found.expiry is not None:
+            headers += expiration_headers(found.expiry)
+        if record.lock is not None or record.tags:
+            headers += _restricted_headers(exchange.authorization, record, operation.version_id)
+        headers += _stored_headers(stored, operation.overrides)
+        if isinstance(outcome, Full):
+            status, start, stop = 200, 0, record.size_bytes
+            shows_checksum = operation.shows_checksum
+        else:
+            status, start, stop = 206, outcome.start, outcome.stop
+            shows_checksum = operation.shows_checksum and outcome.shows_checksum
+            headers.append(("Content-Range", f"bytes {start}-{stop - 1}/{record.size_bytes}"))
+        if operation.conditions.part_number is not None and record.part_count:
+            headers.append(("x-amz-mp-parts-count", str(record.part_count)))
+            if operation.shows_checksum and span is not None and span.checksum is not None:
+                headers.append(checksum_header(span.checksum))
+                headers.append((TYPE_HEADER, COMPOSITE if record.composite else FULL_OBJECT))
+        elif shows_checksum:
+            parts = record.part_count if record.composite else 0
+            headers += checksum_headers(record.checksum, parts)
+        return _ReadPlan(status, headers, start, stop)
+
+
+def _restricted_headers(
+    authorization: RequestAuthorization, record: ObjectRecord, version_id: str | None
+) -> list[tuple[str, str]]:
+    """What is told only to those who might ask for it by itself (S3 API: GetObject)."""
+    headers = []
+    if record.lock is not None:
+        lock = record.lock
+        if not authorization.may_disclose("s3:getobjectretention", record):
+            lock = ObjectLock(legal_hold=lock.legal_hold)
+        if not authorization.may_disclose("s3:getobjectlegalhold", record):
+            lock = lock._replace(legal_hold=None)
+        headers = lock_headers(lock)
+    version = "" if version_id is None else "version"
+    if record.tags and authorization.may_disclose(f"s3:getobject{version}tagging", record):
+        headers.append(("x-amz-tagging-count", str(len(record.tags))))
+    return headers
+
+
+class _ReadPlan(NamedTuple):
+    """How a read is answered; bytes ``[start, stop)``. A named tuple: one per GET, on the hot path."""
+
+    status: int
+    headers: list[tuple[str, str]]
+    start: int
+    stop: int
+
+
+def _stored_headers(
+    stored: StoredHeaders, overrides: tuple[tuple[str, str], ...]
+) -> list[tuple[str, str]]:
+    headers = [("Content-Type", stored.content_type or DEFAULT_CONTENT_TYPE)]
+    if stored is not PLAIN and stored != PLAIN:
+        for name, value in (
+            ("Cache-Control", stored.cache_control),
+            ("Content-Disposition", stored.content_disposition),
+            ("Content-Encoding", stored.content_encoding),
+            ("Content-Language", stored.content_language),
+            ("Expires", stored.expires),
+        ):
+            if value is not None:
+                headers.append((name, value))
+        if stored.storage_class != STANDARD_CLASS:
+            headers.append((STORAGE_CLASS_HEADER, stored.storage_class))
+        headers += [(META_PREFIX + name, value) for name, value in stored.user]
+    if overrides:
+        replaced = {name for name, _ in overrides}
+        headers = [header for header in headers if header[0] not in replaced]
+        headers += overrides
+    return headers

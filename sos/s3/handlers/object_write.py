@@ -1,0 +1,262 @@
+"""PutObject, CopyObject, DeleteObject, DeleteObjects, and changes of object tags."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import ALWAYS, Stored
+from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
+from sos.s3.access.policy_context import context_of_tags
+from sos.s3.documents.lifecycle import expiration_headers
+from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
+from sos.s3.error_map import Subject, s3_error_for
+from sos.s3.errors import AccessDenied, InvalidArgument
+from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import DELETE_MARKER_HEADER, invocation_if, rejected
+from sos.s3.http.cooperative import Turns
+from sos.s3.protocol.body import Upload, read_document
+from sos.s3.protocol.checksums import (
+    checksum_headers,
+)
+from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
+from sos.service.requests import CopyRequest, PutRequest, Target
+from sos.service.session import conflict_attempts
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.commands import DeleteEntry
+    from sos.catalog.schema.results import Result
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.documents.tagging import Tags
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import BucketChecker
+    from sos.s3.http.upload_admission import Intake
+    from sos.s3.protocol.xml import DeleteRequest
+    from sos.s3.routing.operations import (
+        CopyObject,
+        DeleteObject,
+        DeleteObjects,
+        DeleteObjectTagging,
+        PutObject,
+        PutObjectTagging,
+        VersionOperation,
+    )
+    from sos.service.object_copy import CopyService
+    from sos.service.objects import ObjectService
+
+# This marks a version id that SOS never issued, so that apply cannot take it for "null".
+_FOREIGN_ID_PREFIX: Final = "?"
+_ID_CHARS_MAX: Final = 1024
+
+
+class ObjectWriteHandlers:
+    """The operations that create, change or delete objects."""
+
+    def __init__(
+        self,
+        objects: ObjectService,
+        copies: CopyService,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
+        clock: Clock,
+        intake: Intake,
+    ) -> None:
+        self._objects = objects
+        self._copies = copies
+        self._checker = checker
+        self._cluster = cluster
+        self._clock = clock
+        self._intake = intake
+
+    async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
+        """PutObject (S3 API). 200 with ETag and checksum, after commit."""
+        target = Target(exchange.access_key, operation.bucket, operation.key)
+        if operation.expected_owner is not None:
+            await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        invocation = invocation_if(exchange, is_conditional=operation.condition is not ALWAYS)
+        # The session authorizes the request before the body is read.
+        rejection = await self._objects.check_write(
+            exchange.session, target, operation.condition, operation.body.size_bytes, invocation
+        )
+        if rejection is not None:
+            raise rejected(rejection, exchange, operation.bucket, operation.key)
+        upload = Upload(exchange, operation.body, self._intake)
+        request = PutRequest(
+            target=target,
+            headers=operation.headers,
+            condition=operation.condition,
+            tags=operation.tags,
+            lock=operation.lock,
+            invocation=invocation,
+        )
+        # The command carries a fencing token, so apply rejects it if access has changed since.
+        result = await self._objects.put(exchange.session, request, upload)
+        if not isinstance(result, Stored):
+            raise rejected(result, exchange, operation.bucket, operation.key)
+        headers = [("ETag", f'"{result.etag}"'), *checksum_headers(result.checksum)]
+        headers += self._cluster.written_version_headers(result.version)
+        if result.expiry is not None:
+            headers += expiration_headers(result.expiry)
+        return Response(headers=headers)
+
+    async def copy_object(self, exchange: Exchange, operation: CopyObject) -> Response:
+        """CopyObject (S3 API). Source and destination are decided at one log index."""
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        source = operation.source
+        await self._checker.check_owner(exchange, source.bucket, operation.expected_source_owner)
+        is_conditional = operation.condition != ALWAYS or bool(operation.source_condition_names)
+        result = await self._copies.copy(
+            exchange.session,
+            CopyRequest(
+                target=Target(exchange.access_key, operation.bucket, operation.key),
+                source=Target(
+                    access_key=exchange.access_key,
+                    bucket=source.bucket,
+                    key=source.key,
+                    version=self._cluster.parse_source_version(source),
+                ),
+                headers=operation.headers,
+                source_condition=operation.source_condition,
+                condition=operation.condition,
+                changes_something=operation.changes_something,
+                algorithm=operation.algorithm,
+                tags=operation.tags,
+                lock=operation.lock,
+                storage_class=operation.storage_class,
+                invocation=invocation_if(exchange, is_conditional=is_conditional),
+            ),
+        )
+        if isinstance(result, Rejection):
+            names = operation.source_condition_names
+            subject = Subject(
+                bucket=operation.bucket,
+                key=operation.key,
+                source_bucket=source.bucket,
+                source_key=source.key,
+                version_id=source.version_id or "",
+                source_condition=names[0] if len(names) == 1 else "",
+                access_key=exchange.access_key,
+            )
+            raise s3_error_for(result, subject)
+        assert isinstance(result, Stored)
+        document = render_copy_result(
+            etag=result.etag, modified_ms=result.modified_ms, checksum=result.checksum
+        )
+        headers = expiration_headers(result.expiry)
+        headers += self._cluster.written_version_headers(result.version)
+        if result.source_version is not None:
+            name = "x-amz-copy-source-version-id"
+            headers.append((name, self._cluster.version_id(result.source_version)))
+        return xml_response(document, headers)
+
+    async def delete_object(self, exchange: Exchange, operation: DeleteObject) -> Response:
+        """DeleteObject (S3 API). 204, also for an absent key."""
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        target = Target(
+            exchange.access_key,
+            operation.bucket,
+            operation.key,
+            self._cluster.parse_optional_version(operation.version_id),
+        )
+        result = await self._objects.delete(
+            exchange.session,
+            target,
+            operation.condition,
+            bypasses=operation.bypasses,
+            invocation=invocation_if(exchange, is_conditional=operation.condition != ALWAYS),
+        )
+        if isinstance(result, Deleted):
+            headers = [self._cluster.version_header(result.version)]
+            if result.is_marker:
+                headers.append(DELETE_MARKER_HEADER)
+            return Response(status=204, headers=headers)
+        if not isinstance(result, Done):
+            raise rejected(result, exchange, operation.bucket, operation.key, operation.version_id)
+        return Response(status=204)
+
+    async def delete_objects(self, exchange: Exchange, operation: DeleteObjects) -> Response:
+        """DeleteObjects (S3 API). One command for all keys; failures of a key are told inside the 200."""
+        bucket = operation.bucket
+        await self._checker.check_owner(exchange, bucket, operation.expected_owner)
+        rejection = await self._objects.check_bucket(exchange.session, exchange.access_key, bucket)
+        if rejection is not None:
+            raise rejected(rejection, exchange, bucket)
+        document = await read_document(exchange, operation.body)
+        with self._intake.document(len(document)):
+            return await self._delete_all(exchange, operation, parse_delete(document))
+
+    async def _delete_all(
+        self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
+    ) -> Response:
+        bucket = operation.bucket
+        await self._checker.find_bucket(exchange, bucket)  # without a barrier no key may be refused
+        is_conditional = any(entry.etag is not None for entry in request.entries)
+        invocation = invocation_if(exchange, is_conditional=is_conditional)
+        for _ in conflict_attempts():
+            allowed = await self._authorize_entries(exchange, request)
+            entries = tuple(self._with_version(entry) for entry in allowed if entry is not None)
+            result: Result = DeletedMany()
+            if entries:
+                result = await self._objects.delete_many(
+                    exchange.session,
+                    exchange.access_key,
+                    bucket,
+                    entries,
+                    bypasses=operation.bypasses,
+                    invocation=invocation,
+                )
+            if result is not Rejection.ACCESS_CHANGED:
+                break
+        if not isinstance(result, DeletedMany):
+            raise rejected(result, exchange, bucket, "")
+        decided = iter(result.outcomes)
+        outcomes = [AccessDenied() if entry is None else next(decided) for entry in allowed]
+        return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
+
+    async def _authorize_entries(
+        self, exchange: Exchange, request: DeleteRequest
+    ) -> list[DeleteEntry | None]:
+        """Each key as it may go. In turns, for a long policy takes milliseconds for each; all in one state of the bucket."""
+        turns = Turns(self._clock)
+        allowed: list[DeleteEntry | None] = []
+        for entry in request.entries:
+            allowed.append(exchange.authorization.authorize_entry(entry))
+            await turns.go_on()
+        return allowed
+
+    def _with_version(self, entry: DeleteEntry) -> DeleteEntry:
+        """An entry whose version id is one of ours names it by number; of another nothing can be deleted."""
+        if entry.version_id is None:
+            return entry
+        try:
+            version = self._cluster.parse_version_id(entry.version_id)
+        except InvalidArgument:
+            return replace(
+                entry, version_id=f"{_FOREIGN_ID_PREFIX}{entry.version_id}"[:_ID_CHARS_MAX]
+            )
+        return replace(entry, version_id=None, version=version)
+
+    async def put_tagging(self, exchange: Exchange, operation: PutObjectTagging) -> Response:
+        """PutObjectTagging (S3 API). 200."""
+        await self._checker.check_access(exchange, operation)
+        tags = parse_tagging(await read_document(exchange, operation.body), OBJECT_TAGS_MAX)
+        exchange.authorization.add_document_context(context_of_tags(tags))
+        return await self._put_tags(exchange, operation, tags, 200)
+
+    async def delete_tagging(self, exchange: Exchange, operation: DeleteObjectTagging) -> Response:
+        """DeleteObjectTagging (S3 API). 204."""
+        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        return await self._put_tags(exchange, operation, (), 204)
+
+    async def _put_tags(
+        self, exchange: Exchange, operation: VersionOperation, tags: Tags, status: int
+    ) -> Response:
+        version = self._cluster.parse_optional_version(operation.version_id)
+        target = Target(exchange.access_key, operation.bucket, operation.key, version)
+        result = await self._objects.put_tags(exchange.session, target, tags)
+        if not isinstance(result, Stored):
+            raise rejected(result, exchange, operation.bucket, operation.key, operation.version_id)
+        if result.version is None:
+            return Response(status=status)
+        return Response(status=status, headers=[self._cluster.version_header(result.version)])

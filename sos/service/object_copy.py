@@ -1,0 +1,176 @@
+"""CopyObject. A copy shares the bytes of its source whenever it can."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from typing import TYPE_CHECKING
+
+from sos.base.errors import Corruption, NotAllowed
+from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.catalog.rules.conditions import without_future
+from sos.catalog.schema.commands import (
+    CopyObject,
+    NewBytes,
+)
+from sos.catalog.schema.results import Rejection
+from sos.service import invocations
+from sos.service.object_reader import SOURCE_REJECTIONS, find_record, marker_rejection
+from sos.service.requests import Found, Target
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import BlobRecord, Checksum
+    from sos.catalog.schema.results import Result
+    from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
+    from sos.service.object_reader import ObjectReader
+    from sos.service.requests import (
+        CopyRequest,
+    )
+    from sos.service.server_side_copy import Copier
+    from sos.service.session import CatalogSession
+
+
+class CopyService:
+    """Copies objects inside the cluster."""
+
+    def __init__(
+        self, *, bodies: BodyStore, copier: Copier, reader: ObjectReader, clock: Clock
+    ) -> None:
+        self._bodies = bodies
+        self._copier = copier
+        self._reader = reader
+        self._clock = clock
+
+    async def copy(self, session: CatalogSession, request: CopyRequest) -> Result:
+        """Point the key at the source's bytes; source and destination are decided at one log index.
+
+        Bytes that were uploaded in parts, or that need another checksum, are read beforehand: they count only if apply
+        still finds that version of the source. Raises: Corruption, if no member has them.
+        """
+        try:
+            return await self._copy(session, request)
+        except NotAllowed as denial:
+            attempt = invocations.of_copy(request, self._clock.wall_ms())
+            return await session.saved_result(attempt, denial)
+
+    async def _copy(self, session: CatalogSession, request: CopyRequest) -> Result:
+        self._bodies.check_space()
+        if request.algorithm is None:
+            await self._check_source(session, request.source)
+            result = await self._propose_copy(session, request, None, None)
+            if result is not Rejection.SOURCE_IN_PARTS:
+                return result
+        started = self._clock.monotonic()
+        while self._clock.monotonic() - started < COMMIT_S_MAX:
+            found = await self._reader.find(session, request.source, with_body=True)
+            if isinstance(found, Rejection):
+                result = await self._reject_copy(
+                    session, request, SOURCE_REJECTIONS.get(found, found)
+                )
+            elif found.record.is_marker:
+                result = await self._reject_copy(session, request, marker_rejection(request.source))
+            else:
+                try:
+                    result = await self._copy_bytes(session, request, found)
+                except Corruption:
+                    if not await self._reader.was_replaced(session, request.source, found):
+                        raise
+                    continue
+            if result is not Rejection.SOURCE_CHANGED:
+                return result
+        return Rejection.SOURCE_CHANGED
+
+    async def _reject_copy(
+        self, session: CatalogSession, request: CopyRequest, rejection: Rejection
+    ) -> Result:
+        """The answer to a copy whose source is missing; an earlier attempt may still have found it."""
+        if request.invocation is None:
+            return rejection
+        # No version has commit index 0, so apply returns the saved result or a rejection.
+        return await self._propose_copy(session, request, None, 0)
+
+    async def _check_source(self, session: CatalogSession, source: Target) -> None:
+        """A copy shares bytes unread, and its client may delete the source after it. Raises: Corruption."""
+
+        def without_replicas(view: View) -> BlobRecord | None:
+            bucket = session.lookups.bucket(view, source.bucket)
+            record = None if bucket is None else find_record(view, bucket, source)
+            if record is None or isinstance(record, Rejection) or record.inline:
+                return None  # apply says why not, or has the bytes
+            return self._reader.record_if_no_replicas(view, record.blob)
+
+        blob = session.peek(without_replicas) and await session.read(without_replicas)
+        if blob is not None and await self._reader.is_lost(blob):
+            raise Corruption("no member has the source's bytes")
+
+    async def _copy_bytes(
+        self, session: CatalogSession, request: CopyRequest, found: Found
+    ) -> Result:
+        """Read the source for its new checksum, and write its bytes anew if they lie in parts."""
+        record = found.record
+        if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
+            return Rejection.SOURCE_TOO_LARGE
+        async with (
+            self._copier.turn(record.size_bytes),
+            aclosing(self._reader.read(session, found, 0, record.size_bytes)) as chunks,
+        ):
+            body = self._copier.body(
+                chunks, record.size_bytes, request.algorithm or record.checksum.algorithm
+            )
+            if record.manifest is None:
+                async for _ in body:
+                    continue
+                digests = body.digests()
+                return await self._propose_copy(
+                    session, request, digests.checksum, record.commit_index
+                )
+            staged = await self._bodies.stage(body)
+            digests = staged.digests
+            while True:
+                new = NewBytes(body=staged.body, md5=digests.md5)
+                command, attempt = self._command(
+                    request, digests.checksum, record.commit_index, new
+                )
+                result = await staged.commit(session, command, attempt)
+                if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
+                    return result
+
+    async def _propose_copy(
+        self,
+        session: CatalogSession,
+        request: CopyRequest,
+        checksum: Checksum | None,
+        expected_index: int | None,
+    ) -> Result:
+        """Propose a copy that shares the bytes of its source."""
+        return await session.propose(*self._command(request, checksum, expected_index))
+
+    def _command(
+        self,
+        request: CopyRequest,
+        checksum: Checksum | None,
+        expected_index: int | None,
+        new: NewBytes | None = None,
+    ) -> tuple[CopyObject, invocations.Attempt | None]:
+        target, now_ms = request.target, self._clock.wall_ms()
+        command = CopyObject(
+            access_key=target.access_key,
+            source_bucket=request.source.bucket,
+            source_key=request.source.key,
+            source_version=request.source.version,
+            bucket=target.bucket,
+            key=target.key,
+            modified_ms=now_ms,
+            headers=request.headers,
+            checksum=checksum,
+            expect_commit_index=expected_index,
+            source_condition=without_future(request.source_condition, now_ms),
+            condition=request.condition,
+            changes_something=request.changes_something,
+            tags=request.tags,
+            new=new,
+            storage_class=request.storage_class,
+            lock=request.lock,
+        )
+        return command, invocations.of_copy(request, now_ms)
