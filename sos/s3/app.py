@@ -1,7 +1,8 @@
-"""From a connection's request to its answer: id, gate, dispatch, errors rendered once.
+"""Takes a parsed HTTP request through authentication and dispatch, and sends the response.
 
-The order of checks is s3.md 1.0: framing (``connection``), target, authentication, syntax and features
-(``operations``), then whatever depends on the catalog (the handlers).
+Every error becomes an S3 error document here, and nowhere else. The checks run in this order: HTTP
+framing, the target, authentication, syntax and unsupported features, and finally whatever depends
+on the catalog. See docs/internals/s3-rules.md.
 """
 
 from __future__ import annotations
@@ -52,10 +53,10 @@ if TYPE_CHECKING:
     from sos.s3.http.request_body import RequestBody
     from sos.s3.routing.target import S3Settings, Target
 
-# A body that nobody takes yet lies in two buffers of TLS, which never shrink, and in its queue.
+# An unread body occupies two TLS buffers, which never shrink, and its own queue.
 _TLS_COPIES: Final = 3
 _TLS_BYTES_MAX: Final = 2 * MIB
-# A refused HEAD has no document to name the region (S3 API: HeadBucket).
+# A failed HEAD has no error document, so a header names the region (S3 API: HeadBucket).
 _STATUSES_WITH_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 # AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
@@ -64,7 +65,10 @@ _OUT_OF_MEMORY: Final = "This node is out of memory. Please try again, or ask an
 
 
 class S3App:
-    """Answers requests: 503 until ``open``. ``shows_index``: test mode, answers carry ``x-sos-index``."""
+    """Answers S3 requests. Until ``open`` is called, the answer is 503.
+
+    ``shows_index`` is for tests: it adds the served log index to responses as ``x-sos-index``.
+    """
 
     def __init__(
         self,
@@ -80,7 +84,10 @@ class S3App:
         other_domains: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
         trusted_proxies: Sequence[str] = (),
     ) -> None:
-        """``tls_bytes_max``: for what TLS reads ahead of all bodies. ``other_domains``: those that only other members serve."""
+        """``tls_bytes_max`` limits the memory that TLS read-ahead uses for all request bodies.
+
+        ``other_domains`` returns the virtual-host domains that only other members serve.
+        """
         self.probes = Probes(settings.domains)
         self._proxies = TrustedProxies(trusted_proxies) if trusted_proxies else None
         self._other_domains = other_domains
@@ -112,20 +119,20 @@ class S3App:
         cors: CorsHandler,
         forms: FormHandler,
     ) -> None:
-        """The cluster is formed: admit requests by ``gate`` and run them by ``dispatch``."""
+        """Start serving requests. Call this once the cluster is formed."""
         self._authenticator = authenticator
         self._dispatch = dispatch
         self._cors = cors
         self._forms = forms
 
-    # --- what a connection calls ----------------------------------------------------------------
+    # --- called by a connection -------------------------------------------------------------------
     async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:
         """Answer one request. Never raises."""
         request_id = self._ids.next()
         with request_context(request_id):
             started = time.perf_counter()
             record = RequestRecord(connection)
-            body_start: int | None = None  # in the bytes written to the connection
+            body_start: int | None = None  # offset in the bytes written to the connection
             try:
                 response = await self._respond(wire, body, connection, request_id, record)
                 if record.cors and wire.method != "OPTIONS":
@@ -138,11 +145,11 @@ class S3App:
                 await self._send(head, response, wire.method, connection)
                 status = response.status
             except ClientGone:
-                status = 499  # for the log alone: nobody is left to be answered
+                status = 499  # only logged, because the client has disconnected
             except (Corruption, Unavailable) as error:
                 log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
                 status, record.error_code = 500, InternalError.code
-                connection.abort()  # the head is out already: only a cut is honest
+                connection.abort()  # the head was sent, so only an abort can signal the failure
             except Exception as error:  # noqa: BLE001 - the last line of defence: our bug, told as 500
                 log.error("s3.request.failed", error=repr(error), operation=record.operation)
                 status, record.error_code = 500, InternalError.code
@@ -162,7 +169,7 @@ class S3App:
                 )
 
     def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
-        """Answer what is no request. Never raises."""
+        """Answer input that is malformed or has timed out. Never raises."""
         failure: S3Error
         if isinstance(error, BodyIdle):
             failure = RequestTimeout(close=True)
@@ -179,7 +186,7 @@ class S3App:
         self._requests.add(1, "None", str(failure.status))
 
     def count_refused(self) -> None:
-        """A connection had no place: 503, before its request was read."""
+        """Count the 503 for a connection that was rejected at the connection limit."""
         self._requests.add(1, "None", "503")
 
     # --- one request ----------------------------------------------------------------------------
@@ -191,7 +198,7 @@ class S3App:
         request_id: str,
         record: RequestRecord,
     ) -> Response:
-        """The answer, whatever happens but a lost client."""
+        """Serve the request, and turn any error into a response. Raises: ClientGone."""
         try:
             return await self._serve(wire, body, record)
         except S3Error as error:
@@ -211,7 +218,7 @@ class S3App:
             raise
         except MemoryError:
             log.error("s3.request.memory", operation=record.operation)
-            # of a read it is certain that it changed nothing
+            # A read has certainly changed nothing, so it is safe to retry.
             is_read = wire.method in ("GET", "HEAD")
             failure = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
         except Exception as error:  # noqa: BLE001 - our bug: the client gets a 500 with the request id
@@ -226,7 +233,7 @@ class S3App:
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
-        # Its traceback has this frame: a cycle, in which the request's bytes would stay.
+        # The traceback refers to this frame. That cycle would keep the request's bytes alive.
         del failure
         return response
 
@@ -249,19 +256,20 @@ class S3App:
         target = parse_target(head, self._settings)
         record.operation, record.bucket, record.key = target.label, target.bucket, target.key
         if self._authenticator is None or self._dispatch is None:
-            # Ends the connection: behind a balancer the next attempt may reach a node that serves.
+            # Close the connection, so that a load balancer can send the retry to another node.
             raise ServiceUnavailable(
                 message="This node is starting, or its cluster is not formed yet.",
                 headers=_WAIT_FOR_START,
                 close=True,
             )
-        body.is_held_back = True  # until it has its room
+        body.is_held_back = True  # until its TLS memory is reserved
         if "origin" in head.headers and self._cors is not None:
             record.cors = await self._cors.cors_headers(head, target)
             if target.is_preflight:
                 return await self._cors.preflight(head, target)
         if target.is_form_upload and self._forms is not None:
-            # Not counted before it has proved anything: strangers would hold the room by stalling.
+            # Authenticate before reserving memory. Otherwise unauthenticated clients could hold the
+            # budget by stalling.
             store = await self._forms.authorize_form(head, target, body, record)
             ahead_bytes = self._reserve_tls_memory(body)
             try:
@@ -292,9 +300,10 @@ class S3App:
             self._tls_bytes_left += ahead_bytes
 
     async def _check_host(self, host: str) -> None:
-        """Read as path style, a request for a virtual host would change another bucket (decision 116).
+        """Reject a virtual-hosted request for a domain that only other members serve.
 
-        Raises: ServiceUnavailable, Unavailable.
+        Parsed as path style, it would address the wrong bucket. Raises: ServiceUnavailable,
+        Unavailable.
         """
         if self._other_domains is None or host_bucket(host, self._settings.domains):
             return
@@ -305,7 +314,10 @@ class S3App:
             )
 
     def _reserve_tls_memory(self, body: RequestBody) -> int:
-        """For what TLS reads ahead of ``body`` from now on; the caller gives so many bytes back. Raises: SlowDown."""
+        """Reserve memory for the TLS read-ahead of ``body``, and start receiving the body.
+
+        The caller must release the returned number of bytes. Raises: SlowDown.
+        """
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
         if ahead_bytes > self._tls_bytes_left:
             raise SlowDown(message="No memory is left for another upload.", close=True)
@@ -367,13 +379,13 @@ class S3App:
 
 
 def _tls_ahead_bytes(body: RequestBody) -> int:
-    """What TLS may hold of it. A small one counts for nothing: large uploads must not shut it out."""
+    """The memory that TLS may use for ``body``. Small bodies count as 0, so they never starve."""
     coming = body.coming_bytes
     return 0 if coming <= QUEUE_BYTES_MAX else int(min(_TLS_COPIES * coming, _TLS_BYTES_MAX))
 
 
 class FormHandler(Protocol):
-    """Browser forms, which prove themselves (``handlers.post.PostHandlers``)."""
+    """Handles browser uploads, which are authenticated by their form fields (``handlers.post``)."""
 
     async def authorize_form(
         self, head: RequestHead, target: Target, raw: RequestBody, client: Client
@@ -381,7 +393,7 @@ class FormHandler(Protocol):
 
 
 class CorsHandler(Protocol):
-    """What browsers are told (``handlers.settings.SettingHandlers``)."""
+    """Answers CORS preflights and supplies CORS headers (``handlers.bucket_config``)."""
 
     async def preflight(self, head: RequestHead, target: Target) -> Response: ...
 

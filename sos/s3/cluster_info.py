@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogAccess
 
 
-# In all of S3 (UG: acl-overview).
+# S3 uses this canonical id for anonymous requests (S3 User Guide, ACL overview).
 _ANONYMOUS_ID: Final = AccountId("65a011a29cdf8ec533ec3d1ccaae921c")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterConstants:
-    """What never changes after formation."""
+    """The values that are fixed when the cluster is formed."""
 
     owner_id: str
     token_secret: bytes
@@ -31,7 +31,7 @@ class ClusterConstants:
 
 
 class ClusterInfo:
-    """The constants, read once from the catalog."""
+    """Reads the cluster's constants from the catalog once, and converts ids with them."""
 
     def __init__(self, catalog: CatalogAccess) -> None:
         self._catalog = catalog
@@ -39,7 +39,7 @@ class ClusterInfo:
 
     @property
     def constants(self) -> ClusterConstants:
-        """Only once the cluster is formed. Raises: Unavailable when the catalog is damaged here."""
+        """The cluster must be formed. Raises: Unavailable if the local catalog is corrupt."""
         if self._constants is None:
             formation = self._catalog.peek(_formation)
             self._constants = ClusterConstants(
@@ -50,22 +50,22 @@ class ClusterInfo:
         return self._constants
 
     def canonical_id(self, account: AccountId) -> AccountId:
-        """What clients know an account by: 64 hex digits, but for the one of requests without a signature."""
+        """Return an account's canonical id: 64 hex digits, or 32 for the anonymous account."""
         if account == NOBODY:
             return _ANONYMOUS_ID
         return account or AccountId(self.constants.owner_id)
 
     @property
     def builtin_ids(self) -> frozenset[str]:
-        """The canonical ids that are no account's of their own: the root one's, and nobody's."""
+        """The canonical ids that have no account record: root and anonymous."""
         return frozenset({self.constants.owner_id, _ANONYMOUS_ID})
 
     def version_id(self, version: VersionNumber) -> str:
-        """The id of a version as clients see it."""
+        """Return the id that clients see for ``version``."""
         return version_id(self.constants.token_secret, version)
 
     def version_ids(self, versions: Sequence[VersionNumber]) -> list[str]:
-        """As ``version_id`` of each."""
+        """Return the ``version_id`` of each version."""
         return version_ids(self.constants.token_secret, versions)
 
     def version_header(self, version: VersionNumber) -> tuple[str, str]:
@@ -73,11 +73,11 @@ class ClusterInfo:
         return "x-amz-version-id", self.version_id(version)
 
     def written_version_headers(self, version: VersionNumber | None) -> list[tuple[str, str]]:
-        """The header of a write's answer; the null version has none (S3 API: PutObject, "versioning suspended")."""
+        """Return the version header of a write. The null version has none (S3 API: PutObject)."""
         return [self.version_header(version)] if version else []
 
     def parse_version_id(self, text: str, argument: str = "versionId") -> VersionNumber:
-        """The version that an id names. Raises: InvalidArgument, for what we never issued."""
+        """Return the version that an id names. Raises: InvalidArgument if SOS never issued it."""
         return parse_version_id(self.constants.token_secret, text, argument)
 
     def parse_optional_version(self, text: str | None) -> VersionNumber | None:

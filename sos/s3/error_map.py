@@ -1,6 +1,6 @@
-"""What the layers below refuse or cannot do, told in S3's errors. Pure.
+"""Maps catalog rejections and ``Unavailable`` errors to S3 errors. Pure.
 
-Source: s3.md section 9. Both tables say nothing of the inside.
+The messages reveal no internals, such as node addresses or file names.
 """
 
 from __future__ import annotations
@@ -57,12 +57,13 @@ _RETRY_NOT_APPLIED: Final = (
 
 
 def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
-    """The answer to a request that was certainly not applied: the cause, and what to do next.
+    """Return the error for a request that was certainly not applied, with cause and next step.
 
-    ``is_retry``: the client has sent this request before, and may not know what became of it.
+    ``is_retry`` says that the client has sent the request before, possibly with an unknown outcome.
     """
     effect = _RETRY_NOT_APPLIED if is_retry else _NOT_APPLIED
-    if isinstance(error, StorageClassNotYet):  # the answer of releases without storage classes
+    # Releases without storage classes give the same error.
+    if isinstance(error, StorageClassNotYet):
         return InvalidStorageClass(
             error.storage_class,
             message=f"Not every node of the cluster stores this storage class: {error}.",
@@ -112,20 +113,20 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subject:
-    """What a rejected command was about; fills the fields of its error."""
+    """The resources that a rejected command addressed. They fill the fields of the S3 error."""
 
     bucket: str = ""
     key: str = ""
     source_bucket: str = ""
     source_key: str = ""
-    source_condition: str = ""  # header name, where one alone can have failed
+    source_condition: str = ""  # the header's name, if the request has only one source condition
     version_id: str = ""
     access_key: str = ""
     upload: str = ""
 
 
 def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
-    """The answer for a command that the catalog refused; exhaustive (house style 6)."""
+    """Return the S3 error for a rejection. The match covers every ``Rejection``."""
     match rejection:
         case Rejection.NO_SUCH_BUCKET:
             return NoSuchBucket(subject.bucket)
@@ -229,8 +230,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return _try_again("The bucket or the source changed during the request")
         case (
             Rejection.BLOB_ALREADY_NAMED
-            | Rejection.TOO_OLD_TO_REMEMBER  # perhaps applied long ago, and forgotten
-            | Rejection.ACCESS_KEY_EXISTS  # no S3 operation makes keys, or accounts
+            | Rejection.TOO_OLD_TO_REMEMBER  # possibly applied, but its result has expired
+            | Rejection.ACCESS_KEY_EXISTS  # no S3 operation creates keys or accounts
             | Rejection.ACCOUNT_EXISTS
             | Rejection.NO_SUCH_ACCOUNT
             | Rejection.UNKNOWN_COMMAND

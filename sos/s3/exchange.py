@@ -1,4 +1,4 @@
-"""What a handler sees of a request, and what it answers. Nothing here knows the HTTP server below."""
+"""The request and response types of the handlers. They do not depend on the HTTP server."""
 
 from __future__ import annotations
 
@@ -23,31 +23,31 @@ XML = ("Content-Type", "application/xml")
 
 
 class ByteStream(Protocol):
-    """A body that is sent piece by piece; closed whatever happens."""
+    """A response body that is sent in chunks. The sender always closes it."""
 
     def __aiter__(self) -> AsyncIterator[memoryview]: ...
 
     async def restart(self, position: int) -> None:
-        """Let go of what is in memory; the next piece begins ``position`` bytes after the first one's start."""
+        """Release the buffers, and continue at ``position`` bytes from the start of the stream."""
         ...
 
     async def aclose(self) -> None: ...
 
 
 class RawBody(Protocol):
-    """A request's body as it arrives, transfer coding removed."""
+    """A request body as it arrives, with the transfer coding removed."""
 
     async def read(self) -> bytes:
-        """The next piece, empty at the end."""
+        """Return the next chunk, or empty bytes at the end."""
         ...
 
     async def gather(self, bytes_max: int) -> None:
-        """Until about so much can be read without waiting, or all that comes in a while."""
+        """Wait briefly until about ``bytes_max`` bytes are buffered."""
         ...
 
     @property
     def is_ready(self) -> bool:
-        """Whether ``read`` would not wait."""
+        """Whether ``read`` would return without waiting."""
         ...
 
 
@@ -73,7 +73,10 @@ class Exchange:
 
 
 class Response(NamedTuple):
-    """An answer; a named tuple: one per request, on the hot path. ``content_length`` is needed for a stream, and tells a HEAD what GET would send."""
+    """The response of a handler. It is a named tuple because those are cheap to create.
+
+    ``content_length`` is required with a ``stream``. For HEAD it is the length that GET would send.
+    """
 
     status: int = 200
     headers: Sequence[tuple[str, str]] = ()
@@ -83,13 +86,13 @@ class Response(NamedTuple):
 
 
 def xml_response(document: bytes | str, headers: list[tuple[str, str]] | None = None) -> Response:
-    """A 200 with a result document."""
+    """Return a 200 response with an XML document."""
     body = document.encode() if isinstance(document, str) else document
     return Response(headers=[XML, *(headers or ())], body=body)
 
 
 class RequestIds:
-    """``x-amz-request-id`` (16 of ``[0-9A-F]``) and ``x-amz-id-2`` of each request (s3.md 1.0)."""
+    """Generates ``x-amz-request-id`` (16 uppercase hex digits) and ``x-amz-id-2``."""
 
     def __init__(self, ids: IdSource) -> None:
         self._session = ids.random_bytes(4).hex().upper()
@@ -97,10 +100,10 @@ class RequestIds:
         self._count = 0
 
     def next(self) -> str:
-        """A new request id."""
+        """Return a new request id."""
         self._count = (self._count + 1) & 0xFFFFFFFF
         return f"{self._session}{self._count:08X}"
 
     def host_id(self, request_id: str) -> str:
-        """``x-amz-id-2`` for a request id: base64 in form, 60 characters."""
+        """Return the ``x-amz-id-2`` of a request: 60 characters that look like base64."""
         return self._host + request_id

@@ -47,7 +47,7 @@ class Probes:
         self._reuse_until_s = 0.0
 
     def open(self, access: CatalogAccess) -> None:
-        """The gateway serves S3 requests from now on."""
+        """Mark the gateway as serving S3 requests."""
         self._access = access
 
     async def answer(self, head: RequestHead) -> Response | None:
@@ -73,7 +73,7 @@ class Probes:
             return False
         if self._access is None or not head.path.startswith(f"/{_MINIO_BUCKET}/"):
             return True
-        # Without a read barrier, because liveness must not depend on a quorum.
+        # This uses no read barrier, because liveness must not depend on a quorum.
         return self._access.peek(lambda view: view.bucket(_MINIO_BUCKET) is None)
 
     async def _is_ready(self) -> bool:

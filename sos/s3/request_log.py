@@ -30,10 +30,10 @@ _SCOPE_PARTS: Final = 4  # date, region, service, "aws4_request"
 
 
 class RequestRecord:
-    """What is known about one request so far. Handlers see it as their ``exchange.Client``.
+    """What is known about one request so far. Handlers see it as a ``sos.s3.client.Client``.
 
-    The client belongs to the request and not to the connection, because a proxy sends the
-    requests of many clients over one connection.
+    The client belongs to the request and not to the connection, because a proxy sends the requests
+    of many clients over one connection.
     """
 
     __slots__ = (

@@ -1,4 +1,4 @@
-"""Buckets: create, delete, find, list; and pages of the keys of one."""
+"""Creates, deletes, configures and lists buckets, and lists their keys and versions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class BucketService:
-    """Use cases about buckets."""
+    """The operations on buckets. A method returns a ``Rejection`` if the catalog refuses it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -35,7 +35,7 @@ class BucketService:
         bucket: str,
         settings: tuple[tuple[BucketSetting, bytes], ...] = (),
     ) -> Result:
-        """Create ``bucket`` with these configuration documents, or the rejection."""
+        """Create ``bucket`` with the given configuration documents."""
         command = CreateBucket(
             access_key=access_key,
             bucket=bucket,
@@ -45,10 +45,11 @@ class BucketService:
         return await session.propose(command)
 
     async def delete(self, session: CatalogSession, access_key: AccessKeyId, bucket: str) -> Result:
-        """Delete ``bucket`` if it is empty, or the rejection."""
+        """Delete ``bucket`` if it is empty."""
         command = DeleteBucket(access_key=access_key, bucket=bucket)
         if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
-            # Only then: this takes the way back to an older release. While one runs, all go at once.
+            # This flag raises the feature level and so prevents a downgrade; it is used only when
+            # needed. While an older release runs, one command removes all uploads.
             with suppress(NotYet):
                 return await session.propose(replace(command, abandons_uploads=True))
         return await session.propose(command)
@@ -56,7 +57,7 @@ class BucketService:
     async def check(
         self, session: CatalogSession, access_key: AccessKeyId, bucket: str
     ) -> Rejection | None:
-        """Why any request about ``bucket`` would be refused now; None: go on."""
+        """Return the rejection that any request for ``bucket`` would get now, or None."""
 
         def query(view: View) -> Rejection | None:
             if not session.lookups.is_valid_key(view, access_key):
@@ -69,7 +70,7 @@ class BucketService:
     async def find(
         self, session: CatalogSession, access_key: AccessKeyId, bucket: str
     ) -> BucketRecord | Rejection:
-        """The bucket's current record."""
+        """Return the bucket's current record."""
 
         def query(view: View) -> BucketRecord | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
@@ -81,7 +82,7 @@ class BucketService:
     async def list_all(
         self, session: CatalogSession, access_key: AccessKeyId
     ) -> list[BucketRecord] | Rejection:
-        """Every bucket, by name in byte order."""
+        """Return every bucket, sorted by the bytes of its name."""
 
         def query(view: View) -> list[BucketRecord] | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
@@ -93,7 +94,7 @@ class BucketService:
     async def set_versioning(
         self, session: CatalogSession, access_key: AccessKeyId, bucket: str, versioning: Versioning
     ) -> Result:
-        """Enable or suspend versioning, or the rejection."""
+        """Enable or suspend versioning."""
         return await session.propose(
             SetVersioning(access_key=access_key, bucket=bucket, versioning=versioning)
         )
@@ -106,7 +107,7 @@ class BucketService:
         setting: BucketSetting,
         document: bytes | None,
     ) -> Result:
-        """Set (None: remove) a configuration document, or the rejection."""
+        """Set a configuration document, or remove it if ``document`` is None."""
         return await session.propose(
             PutBucketSetting(
                 access_key=access_key, bucket=bucket, setting=setting, document=document
@@ -116,7 +117,7 @@ class BucketService:
     async def find_setting(
         self, session: CatalogSession, access_key: AccessKeyId, bucket: str, setting: BucketSetting
     ) -> bytes | Rejection | None:
-        """A configuration document; None: not configured."""
+        """Return a configuration document, or None if it is not configured."""
 
         def query(view: View) -> bytes | Rejection | None:
             if not session.lookups.is_valid_key(view, access_key):
@@ -128,7 +129,9 @@ class BucketService:
     async def find_accounts(
         self, session: CatalogSession, access_key: AccessKeyId, names: Set[str]
     ) -> frozenset[str] | Rejection:
-        """Those of ``names`` that are the canonical id or the number of an account, the root one too."""
+        """Return the ``names`` that are the canonical id or number of an account, including
+        root.
+        """
 
         def query(view: View) -> frozenset[str] | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
@@ -142,7 +145,7 @@ class BucketService:
     async def find_setting_of(
         self, session: CatalogSession, bucket: str, setting: BucketSetting
     ) -> bytes | None:
-        """As ``find_setting``, whoever asks; None also for a bucket that is not there."""
+        """Like ``find_setting``, but check no access key, and return None for a missing bucket."""
         found = await session.read(lambda view: self._setting(session, view, bucket, setting))
         return None if isinstance(found, Rejection) else found
 
@@ -167,7 +170,7 @@ class BucketService:
         after: VersionPosition | None,
         limit: int,
     ) -> VersionPage | Rejection:
-        """One page of the versions and common prefixes behind ``after``; one snapshot."""
+        """Return one page of versions and common prefixes after ``after``, from one view."""
 
         def query(view: View) -> VersionPage | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
@@ -194,9 +197,10 @@ class BucketService:
         is_inside: bool = False,
         ends_inside: bool = False,
     ) -> KeyPage | Rejection:
-        """One page of the keys and common prefixes that are greater than ``after``; one snapshot.
+        """Return one page of keys and common prefixes after ``after``, from one view.
 
-        ``is_inside``, ``ends_inside``: of pages that end early, as ``sos.catalog.store.list_objects.list_keys`` says.
+        ``sos.catalog.store.list_objects.list_keys`` describes ``is_inside`` and ``ends_inside``,
+        which concern pages that end early.
         """
 
         def query(view: View) -> KeyPage | Rejection:
@@ -225,7 +229,7 @@ def _has_only_many_uploads(bucket: BucketRecord | None) -> bool:
 
 
 def _is_account(view: View, name: str) -> bool:
-    """``name``: a canonical id or a number."""
+    """Whether ``name`` is the canonical id or the number of an account."""
     number = account_number(AccountId(name)) if CANONICAL_ID.fullmatch(name) else name
     record = view.account(number)
     return record is not None and name in (record.account, number)

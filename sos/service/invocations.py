@@ -101,7 +101,7 @@ def of_delete(
     bypasses: bool,
     now_ms: int,
 ) -> Attempt | None:
-    """For DeleteObject, which has no ``entries``, and DeleteObjects, whose target has no key."""
+    """Identify a DeleteObject (no ``entries``) or a DeleteObjects (no key in ``target``)."""
     if invocation is None:
         return None
     rows = [(entry.key, entry.etag, entry.version_id, entry.version) for entry in entries]

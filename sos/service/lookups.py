@@ -1,6 +1,7 @@
-"""Rows that nearly every request reads, remembered while the catalog does not move.
+"""A cache of the rows that nearly every request reads: access keys and buckets.
 
-At one generation and applied index the catalog is one value, so what was found there stays true there.
+A generation and an applied index identify one state of the catalog. The cache is valid until either
+changes.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _ROWS_MAX: Final = 4096
 
 
 class Lookups:
-    """Access keys and buckets of the view that was used last."""
+    """Caches the access keys and buckets of the most recently used view."""
 
     def __init__(self) -> None:
         self._position = (0, 0)
@@ -25,7 +26,7 @@ class Lookups:
         self._buckets: dict[str, BucketRecord | None] = {}
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
-        """Whether the key is valid in the view that answers the request (design 5.1)."""
+        """Whether the key exists and is enabled in ``view``. The anonymous key is always valid."""
         self._move_to(view)
         known = self._keys.get(access_key)
         if known is None:
@@ -35,7 +36,7 @@ class Lookups:
         return known
 
     def bucket(self, view: View, name: str) -> BucketRecord | None:
-        """The bucket of this name in ``view``."""
+        """Return the bucket with this name in ``view``."""
         self._move_to(view)
         if name in self._buckets:
             return self._buckets[name]

@@ -1,4 +1,4 @@
-"""Multipart uploads: create, parts, complete, abort, and what is in progress (s3.md 7)."""
+"""Creates, fills, completes, aborts and lists multipart uploads."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession
 
 T = TypeVar("T")
-_PARTS_PER_BATCH: Final = 256  # looked up at a time: others wait meanwhile
+_PARTS_PER_BATCH: Final = 256  # parts looked up between two yields to the event loop
 
 
 class ListedParts(NamedTuple):
-    """An upload in progress with some of its parts. ``expiry``: when the bucket's lifecycle aborts it."""
+    """An open upload and a page of its parts. ``expiry`` is when a lifecycle rule aborts it."""
 
     record: UploadRecord
     parts: list[PartRecord]
@@ -61,7 +61,7 @@ class ListedParts(NamedTuple):
 
 
 class UploadService:
-    """Use cases about multipart uploads."""
+    """The operations on multipart uploads."""
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class UploadService:
         self._ids = ids
 
     async def create(self, session: CatalogSession, request: CreateUploadRequest) -> Result:
-        """``UploadCreated``, or the rejection."""
+        """Start an upload. Returns ``UploadCreated`` or a rejection."""
         self._bodies.check_space()
         target = request.target
         return await session.propose(
@@ -100,7 +100,7 @@ class UploadService:
     async def find(
         self, session: CatalogSession, target: Target, upload: UploadId
     ) -> UploadRecord | Rejection:
-        """The upload into this key."""
+        """Return the open upload with this id, if it belongs to the target's key."""
 
         def query(view: View, bucket: BucketRecord) -> UploadRecord | Rejection:
             return _find(view, bucket, target, upload)
@@ -117,9 +117,10 @@ class UploadService:
         *,
         is_checksum_sent: bool,
     ) -> Result:
-        """Store ``body`` as a part. ``is_checksum_sent``: the checksum of its digests came from the client.
+        """Store ``body`` as a part. ``is_checksum_sent`` says that the client supplied its
+        checksum.
 
-        Raises: Unavailable, OutcomeUnknown; ``body``'s own errors.
+        Raises: Unavailable, OutcomeUnknown, NotAllowed, and the errors of ``body``.
         """
         staged = await self._bodies.stage(body)
         digests = staged.digests
@@ -144,9 +145,11 @@ class UploadService:
     async def copy_part(
         self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord
     ) -> Result | Found:
-        """Store bytes of an object as a part; the source, when it is larger than a part, or than the range says.
+        """Store a range of an object as a part.
 
-        The bytes are those of one version: a part is not visible, so it makes no difference when it is written.
+        Returns the source's ``Found`` if the range exceeds the source or the maximum part size. All
+        bytes come from one version. The source may change before the commit, which is harmless
+        because a part is not visible.
         """
         self._bodies.check_space()
         started = self._clock.monotonic()
@@ -193,7 +196,7 @@ class UploadService:
         return result
 
     async def complete(self, session: CatalogSession, request: CompleteRequest) -> Result:
-        """``Stored``; or ``PartRefused`` or the rejection, and the upload is as it was."""
+        """Return ``Stored``. After ``PartRefused`` or a rejection, the upload is unchanged."""
         target = request.target
         lost = await self._find_lost(session, request)
         if lost is not None:
@@ -216,7 +219,9 @@ class UploadService:
         )
 
     async def _find_lost(self, session: CatalogSession, request: CompleteRequest) -> int | None:
-        """The first listed part that no member has any more: its client can still send it again."""
+        """Return the first listed part without any replica, so that the client can upload it
+        again.
+        """
         for start in range(0, len(request.parts), _PARTS_PER_BATCH):
             if start:
                 await asyncio.sleep(0)
@@ -232,7 +237,7 @@ class UploadService:
         self, view: View, *, upload: UploadId, numbers: Sequence[int]
     ) -> dict[int, BlobRecord]:
         if view.upload(upload) is None:
-            return {}  # apply says why, or again what it said before
+            return {}  # apply rejects the command, or repeats its earlier result
         found = {}
         for number in numbers:
             part = view.part(upload, number)
@@ -245,7 +250,7 @@ class UploadService:
         return found
 
     async def abort(self, session: CatalogSession, target: Target, upload: UploadId) -> Result:
-        """Let go of the upload and its parts."""
+        """Delete the upload and its parts."""
         return await session.propose(
             AbortUpload(
                 access_key=target.access_key,
@@ -259,7 +264,7 @@ class UploadService:
     async def list_parts(
         self, session: CatalogSession, target: Target, upload: UploadId, *, after: int, limit: int
     ) -> ListedParts | Rejection:
-        """The upload, and up to ``limit`` of its parts with numbers above ``after``."""
+        """Return the upload and up to ``limit`` of its parts with numbers above ``after``."""
 
         def query(view: View, bucket: BucketRecord) -> ListedParts | Rejection:
             record = _find(view, bucket, target, upload)
@@ -285,7 +290,7 @@ class UploadService:
         after_upload: UploadId | None,
         limit: int,
     ) -> UploadPage | Rejection:
-        """One page of the uploads in progress; one snapshot."""
+        """Return one page of the open uploads, from one view."""
 
         def query(view: View, record: BucketRecord) -> UploadPage | Rejection:
             return view.list_uploads(

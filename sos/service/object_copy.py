@@ -43,10 +43,12 @@ class CopyService:
         self._clock = clock
 
     async def copy(self, session: CatalogSession, request: CopyRequest) -> Result:
-        """Point the key at the source's bytes; source and destination are decided at one log index.
+        """Make the target reference the source's bytes. Apply reads and writes at one log index.
 
-        Bytes that were uploaded in parts, or that need another checksum, are read beforehand: they count only if apply
-        still finds that version of the source. Raises: Corruption, if no member has them.
+        A multipart source, or one that needs a new checksum, is read beforehand. Apply then accepts
+        the copy only if the source is still that version.
+
+        Raises: Corruption if no member has the source's bytes.
         """
         try:
             return await self._copy(session, request)
@@ -84,20 +86,26 @@ class CopyService:
     async def _reject_copy(
         self, session: CatalogSession, request: CopyRequest, rejection: Rejection
     ) -> Result:
-        """The answer to a copy whose source is missing; an earlier attempt may still have found it."""
+        """Reject a copy whose source is missing, unless an earlier attempt of the call
+        succeeded.
+        """
         if request.invocation is None:
             return rejection
         # No version has commit index 0, so apply returns the saved result or a rejection.
         return await self._propose_copy(session, request, None, 0)
 
     async def _check_source(self, session: CatalogSession, source: Target) -> None:
-        """A copy shares bytes unread, and its client may delete the source after it. Raises: Corruption."""
+        """Raise Corruption if the source has no replica left.
+
+        A copy does not read the bytes that it shares, and the client may delete the source
+        afterwards.
+        """
 
         def without_replicas(view: View) -> BlobRecord | None:
             bucket = session.lookups.bucket(view, source.bucket)
             record = None if bucket is None else find_record(view, bucket, source)
             if record is None or isinstance(record, Rejection) or record.inline:
-                return None  # apply says why not, or has the bytes
+                return None  # apply rejects the copy, or the bytes are in the catalog
             return self._reader.record_if_no_replicas(view, record.blob)
 
         blob = session.peek(without_replicas) and await session.read(without_replicas)
@@ -107,7 +115,7 @@ class CopyService:
     async def _copy_bytes(
         self, session: CatalogSession, request: CopyRequest, found: Found
     ) -> Result:
-        """Read the source for its new checksum, and write its bytes anew if they lie in parts."""
+        """Read the source to compute its checksum. A multipart source is stored as a new body."""
         record = found.record
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE

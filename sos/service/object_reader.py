@@ -1,6 +1,6 @@
-"""Reads of objects: find a key's record, then its bytes, wherever they lie (design 6).
+"""Reads objects: first the record from the catalog, then the bytes from wherever they are stored.
 
-Writes need them too: a copy reads its source, a part may be one.
+CopyObject and UploadPartCopy also read their source through this module.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ if TYPE_CHECKING:
 
 
 class ObjectReader:
-    """Use cases that change nothing."""
+    """Finds objects and opens their bytes."""
 
     def __init__(
         self, *, members: MemberAddresses, blobs: BlobReader, fallback: Elsewhere | None = None
     ) -> None:
-        """``fallback`` reads from peers members when the local catalog is corrupt."""
+        """``fallback`` reads from other members when the local catalog is corrupt."""
         self._members = members
         self._blobs = blobs
         self._fallback = fallback
@@ -62,9 +62,10 @@ class ObjectReader:
         with_body: bool,
         part_number: int | None = None,
     ) -> Found | Rejection:
-        """The current version of a key, from one view after a barrier; from another member's, if it must be.
+        """Return the target's version from a linearizable read.
 
-        ``part_number``: tell where that part lies.
+        Another member answers if the local rows are corrupt. With ``part_number``, the result
+        includes the byte range of that part.
         """
         peers = self._fallback
         query = self._query(session, target, with_body=with_body, part_number=part_number)
@@ -85,9 +86,10 @@ class ObjectReader:
         with_body: bool,
         part_number: int | None = None,
     ) -> Found | Rejection:
-        """As ``find``, from this node's own catalog or not at all, for another node's request.
+        """Like ``find``, but from the local catalog only, for the fallback read of another node.
 
-        That node may judge it no more, so this answers only where nothing but the owner's key counts.
+        Neither node can authorize that request. This method therefore answers only the owner of a
+        bucket whose access settings have never changed.
         """
         answer = self._query(session, target, with_body=with_body, part_number=part_number)
 
@@ -149,12 +151,16 @@ class ObjectReader:
         return Found(record=record, data=None, crc64=blob.crc64, holders=holders)
 
     def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
-        """Its row, if no member has a good copy as far as the catalog knows. For a blob in files, or None."""
+        """Return the record of a blob file if the catalog lists no member with a replica of it."""
         record = None if blob is None else view.blob_file(blob)
         return None if record is None or self._members.has_any(record.holders) else record
 
     async def is_lost(self, record: BlobRecord) -> bool:
-        """After `sos recover` the only copy may lie here, and not be reported yet. Raises: Unavailable."""
+        """Whether a blob that has no listed replica is also missing from the local disk.
+
+        After ``sos recover`` the only replica may be local and not reported yet. Raises:
+        Unavailable.
+        """
         return not await self._blobs.is_here(
             blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
         )
@@ -162,9 +168,10 @@ class ObjectReader:
     async def open(
         self, session: CatalogSession, found: Found, start: int, stop: int
     ) -> BlobStream | PartsStream:
-        """The bytes ``[start, stop)`` of what is not in ``found``; the first block is verified when this returns.
+        """Open bytes ``[start, stop)`` of an object that is not inline, and verify the first block.
 
-        Raises: Unavailable: a holder could not be asked. Corruption: no holder has it, or has it whole.
+        Raises: Unavailable if a holder is unreachable; Corruption if no holder has an intact
+        replica.
         """
         record = found.record
         if record.manifest is not None:
@@ -180,7 +187,10 @@ class ObjectReader:
         )
 
     async def was_replaced(self, session: CatalogSession, target: Target, found: Found) -> bool:
-        """After a Corruption from ``open``: whether those bytes were only let go, for ``target`` names others by now, or none."""
+        """Whether ``target`` was overwritten or deleted since it was ``found``.
+
+        If so, a Corruption from ``open`` only means that the old bytes were garbage collected.
+        """
         now = await self.find(session, target, with_body=False)
         return isinstance(now, Rejection) or now.record.commit_index != found.record.commit_index
 
@@ -195,7 +205,8 @@ class ObjectReader:
         stream = PartsStream(segments, self._open_segment, self._blobs.pin(locations))
         try:
             for segment in segments[1:]:
-                # Known to be lost: unless bad locations have it, no answer begins.
+                # The catalog lists no replica of this part. Fail before the response starts, unless
+                # the part can still be read from damaged replicas.
                 if segment.blob in lost:
                     await (await self._open_segment(segment, 0)).close()
             await stream.begin()
@@ -221,11 +232,11 @@ class ObjectReader:
     async def find_local_segments(
         self, session: CatalogSession, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None:
-        """As ``parts.find_segments``, after a barrier, for another node's request."""
+        """Run ``parts.find_segments`` after a barrier, for the fallback read of another node."""
         return await session.read(lambda view: find_segments(view, manifest, start, stop))
 
     async def _open_segment(self, segment: Segment, position: int) -> SourceStream:
-        """Raises: as ``open``."""
+        """Open ``segment`` at ``position``. Raises: as ``open``."""
         start = segment.start + position
         if segment.data is not None:
             chunks = one_piece(segment.data[start : segment.stop])
@@ -244,7 +255,7 @@ class ObjectReader:
     async def read(
         self, session: CatalogSession, found: Found, start: int, stop: int
     ) -> AsyncGenerator[memoryview, None]:
-        """The bytes ``[start, stop)``, wherever they are. Raises: as ``open``."""
+        """Yield bytes ``[start, stop)`` of any object, inline or not. Raises: as ``open``."""
         if found.data is not None:
             yield memoryview(found.data)[start:stop]
             return
@@ -255,7 +266,10 @@ class ObjectReader:
     async def list_parts(
         self, session: CatalogSession, found: Found, *, after: int, limit: int
     ) -> list[PartRecord]:
-        """Up to ``limit`` parts of an object with numbers above ``after``; none of one that has no parts, or is gone."""
+        """Return up to ``limit`` parts of an object with numbers above ``after``.
+
+        The list is empty if the object has no parts or has been deleted.
+        """
         manifest = found.record.manifest
         if manifest is None:
             return []
@@ -263,7 +277,7 @@ class ObjectReader:
 
 
 def find_record(view: View, bucket: BucketRecord, target: Target) -> ObjectRecord | Rejection:
-    """The version that is asked for; it may be a delete marker."""
+    """Return the version that ``target`` names. It may be a delete marker."""
     version = target.version
     if version is None:
         return view.object(bucket.bucket_id, target.key) or Rejection.NO_SUCH_KEY
@@ -276,7 +290,7 @@ def _without_location(record: ObjectRecord) -> Found:
     return Found(record=record, data=None, crc64=b"", holders=())
 
 
-# --- a copy reads its source ---
+# A copy reports a failed lookup of its source with these rejections.
 SOURCE_REJECTIONS: Final = {
     Rejection.NO_SUCH_BUCKET: Rejection.NO_SUCH_SOURCE_BUCKET,
     Rejection.NO_SUCH_KEY: Rejection.NO_SUCH_SOURCE_KEY,
@@ -285,5 +299,5 @@ SOURCE_REJECTIONS: Final = {
 
 
 def marker_rejection(source: Target) -> Rejection:
-    """Why a delete marker cannot be copied: the key is absent, or it was named."""
+    """Return the rejection for a copy whose source is a delete marker."""
     return Rejection.NO_SUCH_SOURCE_KEY if source.version is None else Rejection.SOURCE_IS_MARKER

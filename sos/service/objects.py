@@ -1,6 +1,7 @@
-"""Objects: put, delete, delete many, copy, and what belongs to a version.
+"""Writes and deletes objects, and changes the tags, lock and ACL of a version.
 
-Order of a write (design 5): bytes durable on a write quorum, then one command; its stored result is the answer.
+A write first makes its bytes durable on a write quorum, and then proposes one command. The result
+of applying that command is the answer.
 """
 
 from __future__ import annotations
@@ -46,16 +47,14 @@ _CACHE_ENTRIES_MAX: Final = 4096
 
 
 class ObjectService:
-    """Use cases about objects: those that write, beside those that read."""
+    """The operations that change objects. ``CopyService`` handles copies."""
 
     def __init__(self, *, bodies: BodyStore, clock: Clock) -> None:
         self._bodies = bodies
         self._clock = clock
-        # access key and bucket of writes that were not refused
+        # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
-        self._versioned_buckets: set[str] = (
-            set()
-        )  # buckets whose deletes make markers, as far as is known
+        self._versioned_buckets: set[str] = set()  # known to need delete markers
 
     async def check_write(
         self,
@@ -65,14 +64,15 @@ class ObjectService:
         size_bytes: int | None = None,
         invocation: Invocation | None = None,
     ) -> Rejection | None:
-        """Why a write would be refused now, before its body is read; None: go on, apply decides.
+        """Authorize a write before its body is read, and return its predicted rejection, if any.
 
-        ``size_bytes``: of the body, if known. A small body for a bucket that took the last write
-        needs no check, which would cost more than a rejection by apply.
+        ``size_bytes`` is the size of the body, if known. A small body for a bucket that accepted
+        the key's last write skips this check, which would cost more than a rejection by apply. The
+        proposal is authorized in any case.
 
-        With an ``invocation``, the condition may fail only because an earlier attempt succeeded.
-        It is then left to apply, except on the first attempt of a large upload, which saves the
-        transfer.
+        With an ``invocation``, the condition may fail only because an earlier attempt succeeded. It
+        is then left to apply, except on the first attempt of a large upload, where an early
+        rejection saves the transfer.
         """
         writer = (target.access_key, target.bucket)
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
@@ -99,7 +99,7 @@ class ObjectService:
     async def check_bucket(
         self, session: CatalogSession, access_key: AccessKeyId, bucket: str
     ) -> Rejection | None:
-        """Why any write into ``bucket`` would be refused now; ``None``: go on."""
+        """Return the rejection that any write to ``bucket`` would get now, or None."""
         return await self.check_write(
             session, Target(access_key=access_key, bucket=bucket, key=""), ALWAYS
         )
@@ -144,7 +144,7 @@ class ObjectService:
     async def put_tags(
         self, session: CatalogSession, target: Target, tags: tuple[tuple[str, str], ...]
     ) -> Result:
-        """Replace the tags of the version that the target names; ``Stored``, or the rejection."""
+        """Replace the tags of the target's version. Returns ``Stored`` or a rejection."""
         if tags:
             self._bodies.check_space()
         return await session.propose(
@@ -158,7 +158,7 @@ class ObjectService:
         )
 
     async def put_lock(self, session: CatalogSession, request: LockRequest) -> Result:
-        """Give a version another retention or legal hold; ``Stored``, or the rejection."""
+        """Set the retention or legal hold of a version. Returns ``Stored`` or a rejection."""
         target = request.target
         return await session.propose(
             PutObjectLock(
@@ -177,7 +177,7 @@ class ObjectService:
     async def put_acl(
         self, session: CatalogSession, target: Target, acl: str, seen: ObjectRecord
     ) -> Result:
-        """Give the version that was ``seen`` another canned ACL; ``Stored``, or the rejection."""
+        """Replace the ACL of a version, provided its ACL and owner are still as in ``seen``."""
         return await session.propose(
             PutObjectAcl(
                 access_key=target.access_key,
@@ -199,9 +199,9 @@ class ObjectService:
         bypasses: bool = False,
         invocation: Invocation | None = None,
     ) -> Result:
-        """Delete the key, or the version that the target names; an absent one is a success.
+        """Delete the key, or the version that the target names. Deleting a missing key succeeds.
 
-        ``bypasses``: also under a retention of GOVERNANCE.
+        ``bypasses`` overrides a retention in GOVERNANCE mode.
         """
 
         def command(modified_ms: int) -> DeleteObject:
@@ -232,7 +232,7 @@ class ObjectService:
         bypasses: bool = False,
         invocation: Invocation | None = None,
     ) -> Result:
-        """Delete all ``entries`` in one command. ``bypasses``: as ``delete``."""
+        """Delete all ``entries`` in one command. ``bypasses`` is as in ``delete``."""
 
         def command(modified_ms: int) -> DeleteObjects:
             return DeleteObjects(
@@ -256,7 +256,10 @@ class ObjectService:
         command: Callable[[int], DeleteObject | DeleteObjects],
         attempt: invocations.Attempt | None,
     ) -> Result:
-        """A delete says when it happens only where that makes a delete marker: elsewhere an older release knows it."""
+        """Propose a delete, with a timestamp only if the bucket needs one for a delete marker.
+
+        Older releases can decode only the form without a timestamp.
+        """
         if bucket not in self._versioned_buckets:
             result = await session.propose(command(0), attempt)
             if result is not Rejection.DELETE_NEEDS_TIME:
@@ -270,7 +273,7 @@ class ObjectService:
 def _predict_rejection(
     view: View, lookups: Lookups, target: Target, condition: WriteCondition
 ) -> Rejection | None:
-    """The rules that apply uses, on one view; only apply may say yes."""
+    """Evaluate the rules of apply on one view. Only apply can accept the write."""
     if not lookups.is_valid_key(view, target.access_key):
         return Rejection.INVALID_ACCESS_KEY
     bucket = lookups.bucket(view, target.bucket)

@@ -1,4 +1,4 @@
-"""Reading objects that were uploaded in parts: which parts a range touches, and their bytes one after the other."""
+"""Reads multipart objects: maps a byte range to parts, and streams those parts in order."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 
 class Segment(NamedTuple):
-    """A part of an object, as far as a range touches it: bytes ``[start, stop)`` of the part.
+    """Bytes ``[start, stop)`` of one part.
 
-    ``data`` when they are in the catalog, else the blob and who holds it.
+    An inline part has ``data``. Any other part has a ``blob`` and its ``holders``.
     """
 
     start: int
@@ -32,7 +32,7 @@ class Segment(NamedTuple):
 
 
 class PartSpan(NamedTuple):
-    """Where one part lies in its object, in bytes; ``checksum``: what the client sent with it."""
+    """The byte range of a part within its object, and the checksum that the client sent for it."""
 
     start: int
     stop: int
@@ -40,7 +40,7 @@ class PartSpan(NamedTuple):
 
 
 def find_span(view: View, manifest: UploadId, number: int) -> PartSpan | None:
-    """The part ``number`` of an object; None: it has none."""
+    """Return the span of part ``number``, or None if the object has no such part."""
     parts = view.manifest(manifest)
     if number not in parts.numbers:
         return None
@@ -54,7 +54,7 @@ def find_span(view: View, manifest: UploadId, number: int) -> PartSpan | None:
 
 
 def find_segments(view: View, manifest: UploadId, start: int, stop: int) -> list[Segment] | None:
-    """What bytes ``[start, stop)`` of an object consist of; None: its parts are let go, the object is gone."""
+    """Map bytes ``[start, stop)`` of an object to segments. Returns None if the object is gone."""
     if not view.has_manifest(manifest):
         return None
     parts = view.manifest(manifest)
@@ -94,7 +94,7 @@ class SourceStream(NamedTuple):
 
 
 class PartsStream:
-    """The bytes of segments in turn, as ``async for``; use it as ``async with``. One part is open at a time."""
+    """An async iterator and context manager over the bytes of segments. It opens one at a time."""
 
     def __init__(
         self,
@@ -102,16 +102,18 @@ class PartsStream:
         open_one: Callable[[Segment, int], Awaitable[SourceStream]],
         pinning: Pinning,
     ) -> None:
-        """``open_one``: a segment from a position in it on. ``pinning``: of all parts that will be read."""
+        """``open_one`` opens a segment at an offset. ``pinning`` protects all parts from
+        deletion.
+        """
         self._segments = segments
         self._open_one = open_one
         self._pinning = pinning
-        self._at = 0  # the segment that is read
-        self._position = 0  # in it, at which it is opened
+        self._at = 0  # index of the current segment
+        self._position = 0  # offset at which that segment is opened
         self._current: SourceStream | None = None
 
     async def begin(self) -> None:
-        """Open the segment that is read next: its first block is verified when this returns."""
+        """Open the next segment, and verify its first block."""
         if self._current is None and self._at < len(self._segments):
             self._current = await self._open_one(self._segments[self._at], self._position)
 
@@ -119,7 +121,7 @@ class PartsStream:
         return self
 
     async def __anext__(self) -> memoryview:
-        """Raises: Unavailable, Corruption, when no holder can go on."""
+        """Raises: Unavailable or Corruption if no holder can continue the stream."""
         await self.begin()
         while self._current is not None:
             async for view in self._current.chunks:
@@ -130,7 +132,7 @@ class PartsStream:
         raise StopAsyncIteration
 
     async def restart(self, position: int) -> None:
-        """Let go of what is in memory; the next piece begins ``position`` bytes into the range."""
+        """Release the buffers, and continue at ``position`` bytes into the range."""
         await self._close_current()
         self._at, self._position = 0, position
         for segment in self._segments:
@@ -158,7 +160,7 @@ class PartsStream:
 def replica_locations(
     segments: Sequence[Segment], addresses: Callable[[frozenset[NodeId]], Sequence[PeerAddress]]
 ) -> list[tuple[BlobId, Sequence[PeerAddress]]]:
-    """The blobs of ``segments`` and where their holders are."""
+    """Return the blob of each segment with the addresses of its holders."""
     return [
         (segment.blob, addresses(frozenset(segment.holders)))
         for segment in segments

@@ -1,8 +1,9 @@
-"""A key's record and small body, or where its parts lie, from another member, when this node's own rows are damaged.
+"""Reads object metadata from another member when the local catalog rows are corrupt.
 
-The other member handlers after a barrier of its own, which began after the request did: its answer is as current
-as this node's would have been. It speaks for one request; the node that found the damage reports it, and stops.
-Only for a rotten small body it need not: that row is fetched as it lies there, and put back (docs/decisions/0109).
+The other member passes its own read barrier, which starts after the client's request did, so the
+answer is linearizable. The fallback serves only the request at hand: the node that found the
+corruption reports it and stops. The exception is a corrupt inline body, whose row is fetched and
+written back (see ``read_repair``).
 """
 
 from __future__ import annotations
@@ -36,17 +37,18 @@ if TYPE_CHECKING:
     from sos.service.session import CatalogSession, SessionFactory
 
 ROUTE: Final = "/object"
-_VERSION_ROUTE: Final = "/object/version"  # an older release takes no longer request at ROUTE
+# Older releases reject additional request fields at ``ROUTE``.
+_VERSION_ROUTE: Final = "/object/version"
 _PARTS_ROUTE: Final = "/object/parts"
 _ROW_ROUTE: Final = "/object/row"
 T = TypeVar("T")
-_ROW_KEY: Final = b"object"  # what the record is sealed under on its way
+_ROW_KEY: Final = b"object"  # the key in the checksum of a record in transit
 _REQUEST_BYTES_MAX: Final = 16 * KIB
-_RESPONSE_S_MAX: Final = 4.0  # it contains a barrier
+_RESPONSE_S_MAX: Final = 4.0  # includes the peer's read barrier
 
 
 class LocalReader(Protocol):
-    """What handlers other members: ``ObjectService``, of its own rows only."""
+    """The part of ``ObjectReader`` that answers other members from the local catalog."""
 
     async def find_local(
         self,
@@ -63,7 +65,7 @@ class LocalReader(Protocol):
 
 
 class Elsewhere:
-    """Asks the other members, and handlers them."""
+    """The client and the server of fallback reads, over the blob port."""
 
     def __init__(self, *, members: MemberAddresses, peers: PeerClient, self_id: NodeId) -> None:
         self._members = members
@@ -71,7 +73,7 @@ class Elsewhere:
         self._self_id = self_id
 
     def serve(self, server: PeerServer, reader: LocalReader, sessions: SessionFactory) -> None:
-        """Take questions of other gateways on the blob port."""
+        """Answer the fallback reads of other members on ``server``."""
 
         async def serve_key(request: bytes) -> list[Any]:
             access_key, bucket, key, with_body = unpack(request)
@@ -104,7 +106,11 @@ class Elsewhere:
             server.add_route("POST", route, partial(_serve_request, handler))
 
     def serve_rows(self, server: PeerServer, stored: Callable[[bytes], bytes | None]) -> None:
-        """``stored``: as ``View.stored``. Unchecked, or two members with the same rotten row would wait for each other."""
+        """Serve the raw rows of inline bodies. ``stored`` behaves like ``View.stored``.
+
+        The rows are not verified here. Otherwise two members with the same corrupt row would wait
+        for each other.
+        """
 
         async def serve_row(request: bytes) -> list[Any]:
             (row_key,) = unpack(request)
@@ -115,7 +121,7 @@ class Elsewhere:
         server.add_route("POST", _ROW_ROUTE, partial(_serve_request, serve_row))
 
     async def find_original(self, bad: BadRow) -> bytes:
-        """The value that a small body's row had before it rotted. Raises: Unavailable."""
+        """Fetch the intact value of a corrupt inline body's row. Raises: Unavailable."""
 
         def original(fields: list[Any]) -> bytes:
             (offered,) = fields
@@ -128,7 +134,7 @@ class Elsewhere:
     async def find(
         self, session: CatalogSession, target: Target, *, with_body: bool, part_number: int | None
     ) -> Found | Rejection:
-        """What the first member says that can. Raises: Unavailable."""
+        """Return the answer of the first member that responds. Raises: Unavailable."""
         request = [target.access_key, target.bucket, target.key, with_body]
         if target.version is None and part_number is None:
             return await self._call_any_member(ROUTE, request, partial(self._decode_found, session))
@@ -140,7 +146,7 @@ class Elsewhere:
     async def find_segments(
         self, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None:
-        """The same about the parts of an object (``parts.find_segments``). Raises: Unavailable."""
+        """Run ``parts.find_segments`` on the first member that responds. Raises: Unavailable."""
         return await self._call_any_member(_PARTS_ROUTE, [manifest, start, stop], _decode_segments)
 
     async def _call_any_member(
@@ -220,7 +226,7 @@ def _encode_found(found: Found | Rejection, served_index: int) -> list[Any]:
     holders = [holder.node for holder in found.holders]
     fields = [served_index, None, record, found.data, found.crc64, holders]
     bucket_fields = (found.is_versioned, found.has_lock, found.expiry)
-    # An older release reads the answer as long as it has nothing to say about the bucket.
+    # Older releases cannot decode the bucket fields, so they are sent only if one is set.
     return [*fields, bucket_fields] if any(bucket_fields) else fields
 
 

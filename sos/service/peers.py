@@ -1,4 +1,4 @@
-"""Where the members' blob ports are, as this node's core says, and as tests override it."""
+"""The addresses of the members' blob ports, as the local core reports them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 class MemberAddresses:
-    """The blob ports of the members in force, and of nodes beside them. ``overrides``: by node name, for tests that cut a link."""
+    """Maps members and learners to their blob ports.
+
+    ``overrides`` replaces addresses by node name. Tests use it to partition the network.
+    """
 
     def __init__(self, link: CatalogLink, overrides: Mapping[str, str] | None = None) -> None:
         self._link = link
@@ -27,7 +30,7 @@ class MemberAddresses:
         self._others: tuple[PeerAddress, ...] = ()
 
     def all(self) -> tuple[PeerAddress, ...]:
-        """Every member of the list in force, this node among them."""
+        """Return every member of the current configuration, including this node."""
         state = self._link.state
         if state is not self._state:
             self._state = state
@@ -37,7 +40,10 @@ class MemberAddresses:
         return self._addresses
 
     def staying(self) -> tuple[PeerAddress, ...]:
-        """Those who get new blobs: what a leaving member holds counts for no quorum (protocols.md 3.6)."""
+        """Return the members that receive new blobs.
+
+        A member that is being decommissioned is left out, because its replicas count for no quorum.
+        """
         self.all()
         return self._staying
 
@@ -45,13 +51,13 @@ class MemberAddresses:
         return tuple(self.at(member.node, member.blob_address) for member in states)
 
     def at(self, node: NodeId, address: str) -> PeerAddress:
-        """Of a node that says that it takes blobs at ``address``."""
+        """Return the address to use for a node that advertises ``address``."""
         return PeerAddress(node=node, address=self._overrides.get(node.partition("@")[0], address))
 
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
-        """Of ``nodes`` those that can be asked: members, and learners that have copies and count for nothing yet."""
+        """Return the addresses of the ``nodes`` that can serve reads: members and learners."""
         return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)
 
     def has_any(self, holders: Iterable[NodeId]) -> bool:
-        """Whether one of a blob's ``holders`` can be asked."""
+        """Whether any of a blob's ``holders`` is a member or a learner."""
         return bool(self.of(frozenset(holders)))

@@ -1,4 +1,4 @@
-"""What the use cases about objects are asked, and what they answer with."""
+"""The arguments and results of the object and multipart services."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 
 class Target(NamedTuple):
-    """Who asks for which key, or which version of it (None: the current one)."""
+    """The caller's access key and the object that it addresses. No ``version`` means the
+    current.
+    """
 
     access_key: AccessKeyId
     bucket: str
@@ -50,19 +52,24 @@ class Invocation(NamedTuple):
 
 
 class PutRequest(NamedTuple):
-    """Everything of a PutObject but its bytes."""
+    """A PutObject without its body."""
 
     target: Target
     headers: StoredHeaders
     condition: WriteCondition = ALWAYS
     tags: tuple[tuple[str, str], ...] = ()
     lock: ObjectLock | None = None
-    invocation: Invocation | None = None  # here and below: given for conditional writes only
+    # In all requests, only conditional writes have an invocation.
+    invocation: Invocation | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CopyRequest:
-    """A CopyObject. ``headers is None``: the source's. ``algorithm``: read the bytes for a new checksum of it."""
+    """A CopyObject.
+
+    If ``headers`` is None, the source's are kept. An ``algorithm`` makes the service read the bytes
+    and compute a new checksum.
+    """
 
     target: Target
     source: Target
@@ -71,14 +78,14 @@ class CopyRequest:
     condition: WriteCondition = ALWAYS
     changes_something: bool = False  # whether a copy onto itself is legal
     algorithm: ChecksumAlgorithm | None = None
-    tags: tuple[tuple[str, str], ...] | None = None  # None: the source's
-    lock: ObjectLock | None = None  # never the source's
-    storage_class: str = STANDARD_CLASS  # never the source's
+    tags: tuple[tuple[str, str], ...] | None = None  # None keeps the source's tags
+    lock: ObjectLock | None = None  # never taken from the source
+    storage_class: str = STANDARD_CLASS  # never taken from the source
     invocation: Invocation | None = None
 
 
 class CreateUploadRequest(NamedTuple):
-    """A CreateMultipartUpload. ``algorithm is None``: the client named none."""
+    """A CreateMultipartUpload. ``algorithm`` is None if the client named no checksum algorithm."""
 
     target: Target
     headers: StoredHeaders
@@ -89,7 +96,10 @@ class CreateUploadRequest(NamedTuple):
 
 
 class LockRequest(NamedTuple):
-    """A PutObjectLegalHold, if ``legal_hold`` is not None; else a PutObjectRetention. ``mode is None``: none any more."""
+    """A PutObjectLegalHold if ``legal_hold`` is set, and otherwise a PutObjectRetention.
+
+    A retention without a ``mode`` removes the retention.
+    """
 
     target: Target
     mode: LockMode | None = None
@@ -99,7 +109,7 @@ class LockRequest(NamedTuple):
 
 
 class PartCopyRequest(NamedTuple):
-    """An UploadPartCopy. ``span``: bytes ``[start, stop)`` of the source, None: all."""
+    """An UploadPartCopy. ``span`` is bytes ``[start, stop)`` of the source, or None for all."""
 
     target: Target
     number: int
@@ -109,7 +119,7 @@ class PartCopyRequest(NamedTuple):
 
 
 class CompleteRequest(NamedTuple):
-    """A CompleteMultipartUpload; what is None was not said."""
+    """A CompleteMultipartUpload. A field is None if the client did not send it."""
 
     target: Target
     upload: UploadId
@@ -122,7 +132,7 @@ class CompleteRequest(NamedTuple):
 
 
 class UploadDigests(NamedTuple):
-    """What was computed over a whole upload. ``also``: a second checksum, if one was asked for."""
+    """The digests of a whole upload. ``also`` is a second checksum, if one was requested."""
 
     md5: bytes
     checksum: Checksum
@@ -130,11 +140,14 @@ class UploadDigests(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A key's current record, with its bytes when they are in the catalog, else with who holds them.
+    """The record of a version, with its inline ``data`` or the ``holders`` of its blob.
 
-    Of an object in parts neither: ``ObjectService.open`` finds those that it needs. ``span``: the part that was asked for;
-    None if it has none of that number, or none was asked for. ``is_versioned``: the bucket was ever versioned; ``has_lock``:
-    it takes locks. ``expiry``: of a current version, by the bucket's lifecycle.
+    A multipart object has neither; ``ObjectReader.open`` looks up the parts that it needs.
+
+    - ``span`` is the requested part, or None if none was requested or it does not exist.
+    - ``is_versioned`` says that versioning was ever enabled on the bucket.
+    - ``has_lock`` says that the bucket has object lock enabled.
+    - ``expiry`` is when a lifecycle rule expires a current version.
     """
 
     record: ObjectRecord
@@ -148,8 +161,10 @@ class Found(NamedTuple):
 
 
 class UploadBody(Protocol):
-    """The decoded bytes of an upload, by iteration or as a whole. If that ends without an exception, all
-    that the client claimed about them (length, digests, signatures) was verified."""
+    """The decoded bytes of an upload, read by iteration or all at once.
+
+    If reading ends without an exception, the length, digests and signatures have been verified.
+    """
 
     @property
     def expected_bytes(self) -> int | None: ...
@@ -157,7 +172,7 @@ class UploadBody(Protocol):
     def __aiter__(self) -> AsyncGenerator[bytes | memoryview, None]: ...
 
     async def read_whole(self) -> bytes:
-        """Only for a body that is known to be small."""
+        """Read all bytes. Use this only for a body that is known to be small."""
         ...
 
     def digests(self) -> UploadDigests: ...

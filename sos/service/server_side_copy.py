@@ -1,4 +1,4 @@
-"""Bytes of one object on their way into another: an upload whose sender is this cluster."""
+"""Presents the bytes of a stored object as an upload, for copies that must read their source."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import ChecksumAlgorithm
 
-# What a copy holds before its upload counts it: a block, the next one, and copies of two.
+# The memory that a copy uses outside the upload budget: the current block, the next block, and a
+# copy of each.
 _COPY_BYTES: Final = 4 * BLOCK_BYTES
 _SMALL_BYTES: Final = 128 * KIB
 
 
 class RunningHash(Protocol):
-    """What ``hashlib`` objects offer."""
+    """The interface of ``hashlib`` objects."""
 
     def update(self, data: bytes, /) -> None: ...
 
@@ -32,7 +33,7 @@ class RunningHash(Protocol):
 
 
 class Copier:
-    """Makes bodies of bytes that are read here."""
+    """Creates the upload bodies of server-side copies, and limits how many run at once."""
 
     def __init__(
         self,
@@ -40,14 +41,14 @@ class Copier:
         executor: Executor,
         budget_bytes: int = GIB,
     ) -> None:
-        """``budget_bytes``: for uploads in all; copies take up to half of it."""
+        """``budget_bytes`` is the memory budget of all uploads. Copies use at most half of it."""
         self._slots = asyncio.Semaphore(max(1, budget_bytes // 2 // _COPY_BYTES))
         self._new_hash = new_hash
         self._executor = executor
 
     @asynccontextmanager
     async def turn(self, size_bytes: int) -> AsyncIterator[None]:
-        """For as long as a copy reads its source; a small one does not wait behind gigabytes. Raises: QueueFull."""
+        """Hold a slot while a copy reads its source. Small copies need none. Raises: QueueFull."""
         if size_bytes <= _SMALL_BYTES:
             yield
             return
@@ -64,12 +65,12 @@ class Copier:
     def body(
         self, chunks: AsyncIterator[memoryview], size_bytes: int, algorithm: ChecksumAlgorithm
     ) -> CopiedBody:
-        """An ``UploadBody`` of ``size_bytes`` bytes with a checksum of ``algorithm``."""
+        """Wrap ``chunks`` in an ``UploadBody`` that computes a checksum with ``algorithm``."""
         return CopiedBody(chunks, size_bytes, algorithm, self._new_hash(algorithm), self._executor)
 
 
 class CopiedBody:
-    """``sos.service.requests.UploadBody`` over verified bytes."""
+    """An ``UploadBody`` over bytes that have already been verified."""
 
     def __init__(
         self,
@@ -83,7 +84,7 @@ class CopiedBody:
         self._chunks = chunks
         self._algorithm = algorithm
         self._running = running
-        self._md5 = hashlib.md5(usedforsecurity=False)  # S3's ETag; no security rests on it
+        self._md5 = hashlib.md5(usedforsecurity=False)  # only for the ETag
         self._executor = executor
 
     async def __aiter__(self) -> AsyncGenerator[bytes, None]:
@@ -94,11 +95,11 @@ class CopiedBody:
             yield chunk
 
     async def read_whole(self) -> bytes:
-        """Only for a body that is known to be small."""
+        """Read all bytes. Use this only for a body that is known to be small."""
         return b"".join([chunk async for chunk in self])
 
     def digests(self) -> UploadDigests:
-        """After the iteration ended."""
+        """Return the digests. The body must have been read to its end."""
         checksum = Checksum(algorithm=self._algorithm, digest=self._running.digest())
         return UploadDigests(md5=self._md5.digest(), checksum=checksum)
 
@@ -108,5 +109,5 @@ class CopiedBody:
 
 
 async def one_piece(data: bytes) -> AsyncGenerator[memoryview, None]:
-    """Bytes that are in memory, as a stream."""
+    """Yield ``data`` as a stream of one chunk."""
     yield memoryview(data)

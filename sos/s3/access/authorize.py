@@ -1,10 +1,11 @@
-"""The one judge of what a request may do: every route, the source of a copy, each key of a batch, and forms.
+"""Authorizes one request: its operation, the source of a copy, and each key of a batch delete.
 
-A request is judged in the view that answers it (``service.access``), so no answer mixes two states of principal may do what.
-Writes carry the access epoch that they were admitted at; apply refuses another one, and the request is judged again.
+``sos.service.session`` calls ``authorize`` in each view that answers the request, and ``fence`` on
+each command that it proposes.
 
-As long as nobody changed principal may do what, a bucket's access epoch is 0 and only its owner's keys may do anything: one
-comparison says it all. What a key is limited to (``limited_keys``) never changes, and is judged before.
+A bucket whose access settings have never changed has access epoch 0. Only its owner may use it, so
+the common case needs one comparison. The restrictions of an access key never change, and the
+``Authorizer`` checks them beforehand.
 """
 
 from __future__ import annotations
@@ -105,31 +106,29 @@ class SharedState(NamedTuple):
 
 
 class RequestAuthorization:
-    """One request on its way: ``sos.service.catalog_client`` asks it in each view, and lets it mark each command.
+    """The authorization state of one request. Implements ``sos.service.session.Authorization``.
 
-    Most requests end with what the class says here of all of them: they pay for few attributes of their own.
+    The defaults are class attributes, because most requests never change them and need not pay to
+    initialize them.
     """
 
     is_authorized = False
     _checks: tuple[Check, ...] = ()
-    _epoch = 0  # of the bucket, as it was last judged
+    _epoch = 0  # the bucket's access epoch at the last ``authorize``
     _source_epoch = 0
-    _rules: BucketRules | None = None  # of the bucket, if they were needed
-    _seen_index: int | None = None  # commit index of what is copied, where that decides; 0: nothing
-    _seen_source: SeenSource | None = None  # and what it said
-    _copied_tags: Tags = ()  # that a copy takes along
-    _copies_any_version = (
-        False  # of whatever version is there; else its caller read the bytes of one
-    )
-    _grant: Grant | None = None  # what lets it write or delete
-    _new_object_acl = ""  # that a new object gets
-    _owner: AccountId | None = None  # of the bucket; None: the account that asks
-    _requested_acl = ""  # that the bucket, or an object that is there, is to get
-    _document_context: Mapping[str, str] | None = (
-        None  # what it says for policies; None: not read yet
-    )
-    _context: Mapping[str, str] | None = None  # condition keys, once a policy asks for any
-    # A policy asked for the object's tags, which change without its epoch.
+    _rules: BucketRules | None = None  # the bucket's rules, if they were needed
+    # The commit index of the copy source if the decision depends on it, or 0 for a missing source.
+    _seen_index: int | None = None
+    _seen_source: SeenSource | None = None  # the tags and ACL of that source
+    _copied_tags: Tags = ()  # the tags that a copy takes from its source
+    _copies_any_version = False  # False if the service has read the bytes of one version
+    _grant: Grant | None = None  # what allows the write or delete
+    _new_object_acl = ""
+    _owner: AccountId | None = None  # the bucket's owner; None means the caller
+    _requested_acl = ""  # for the bucket or for an existing object
+    _document_context: Mapping[str, str] | None = None  # None until the body is read
+    _context: Mapping[str, str] | None = None  # the condition keys, computed on first use
+    # Set if the decision used object tags or an upload, which change without a new access epoch.
     depends_on_object = False
 
     def __init__(
@@ -154,7 +153,7 @@ class RequestAuthorization:
 
     @property
     def needs_precheck(self) -> bool:
-        """The catalog refuses whoever is not the owner; anything more has to be judged before it is proposed."""
+        """Whether more must be checked than bucket ownership, which apply checks by itself."""
         return (
             self._checks != ()
             or getattr(self._operation, "acl", "") not in THAT_HOLD
@@ -164,27 +163,32 @@ class RequestAuthorization:
 
     @property
     def handler_retries(self) -> bool:
-        """The handler itself repeats what depends on principal may do what."""
+        """Whether the handler builds its command from the access rules, and so must retry
+        itself.
+        """
         return isinstance(self._operation, ops.DeleteObjects | ops.PutObjectAcl)
 
     def require(self, check: Check) -> None:
-        """Judge this as well from now on, by the rules of the bucket as they are then."""
+        """Add ``check`` to every later ``authorize``."""
         self._checks = (*self._checks, check)
         self.is_authorized = False
 
     def require_acl(self, acl: str) -> None:
-        """Judge from now on whether the bucket takes this ACL, for itself or for an object that is there."""
+        """Make every later ``authorize`` check that the bucket accepts ``acl``.
+
+        The ACL is for the bucket itself or for an existing object.
+        """
         self._requested_acl = acl
         self.is_authorized = False
 
     def add_document_context(self, keys: Mapping[str, str]) -> None:
-        """Judge again, now that the document is read: ``keys`` are what policies may ask for in it."""
+        """Add the condition keys from the request's XML body, and require a new ``authorize``."""
         self._document_context, self._context = keys, None
         self.is_authorized = False
 
-    # --- what the catalog's door asks ---------------------------------------------------------------
+    # --- called by the session --------------------------------------------------------------------
     def authorize(self, view: View, lookups: Lookups) -> None:
-        """Whether the request is allowed in ``view``. Raises: NotAllowed."""
+        """Check that the request is allowed in ``view``. Raises: NotAllowed."""
         bucket = lookups.bucket(view, self._operation.bucket)
         if (
             bucket is None
@@ -194,12 +198,12 @@ class RequestAuthorization:
             or type(self._operation) in WITH_SOURCE
         ):
             self._authorize_fully(view, lookups, bucket)
-        elif self._epoch:  # another bucket by the same name
+        elif self._epoch:  # the bucket was deleted and created again
             self._epoch, self._rules, self._owner = 0, None, None
         self.is_authorized = True
 
     def fence(self, command: Command) -> Command:
-        """``command`` with the state that its request was admitted in."""
+        """Return ``command`` with the fencing token of the last ``authorize``."""
         assert not self._awaits_document, "a policy may ask for what stands in the document"
         if not (self._epoch or self._source_epoch):
             return command
@@ -210,7 +214,8 @@ class RequestAuthorization:
             access_epoch=self._epoch,
             source_access_epoch=self._source_epoch,
             acl=self._new_object_acl,
-            # An ACL that lets others write opens no object that is there (UG: acl-overview).
+            # An ACL's WRITE grant does not cover the existing objects of other accounts (S3 User
+            # Guide, ACL overview).
             spares_others=self._grant is Grant.ACL,
             seen_index=self._seen_index,
             seen_source=self._seen_source,
@@ -218,12 +223,12 @@ class RequestAuthorization:
         return with_token(command, token)
 
     def is_stale(self, result: Result) -> bool:
-        """Whether a command was refused only because it has to be judged again."""
+        """Whether apply rejected the command only because its fencing token was stale."""
         return result is Rejection.ACCESS_CHANGED or (
             result is Rejection.SOURCE_CHANGED and self._copies_any_version
         )
 
-    # --- what handlers ask --------------------------------------------------------------------------
+    # --- called by handlers -----------------------------------------------------------------------
     def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
         """Authorize only the source of a copy, and report whether it exists in ``view``."""
         permission = source_want(self._operation)
@@ -243,7 +248,10 @@ class RequestAuthorization:
         return SourceAccess.MISSING if record is None else SourceAccess.READABLE
 
     def authorize_entry(self, entry: DeleteEntry) -> DeleteEntry | None:
-        """One key of a DeleteObjects as it may go, in the state that the request was last judged in; None: it may not."""
+        """Authorize one key of a DeleteObjects under the rules of the last ``authorize``.
+
+        Returns the entry to propose, or None if the key is denied.
+        """
         if not allows_key(self._key, entry.key):
             return None
         if self._rules is None:
@@ -260,7 +268,7 @@ class RequestAuthorization:
         return replace(entry, spares_others=True) if grants[0] is Grant.ACL else entry
 
     def may_disclose(self, action: str, record: ObjectRecord) -> bool:
-        """Whether an answer about ``record`` may say what another ``action`` would be asked for."""
+        """Whether the response may include data about ``record`` that requires ``action``."""
         if self._rules is None:
             return True
         assert isinstance(self._operation, ops.ReadOperation)
@@ -273,31 +281,31 @@ class RequestAuthorization:
 
     @property
     def has_acls(self) -> bool:
-        """Whether ACLs count in the bucket."""
+        """Whether ACLs are enabled on the bucket."""
         return self._rules is not None and self._rules.has_acls
 
     def owner_id(self, record: ObjectRecord | ListedObject | None = None) -> str:
-        """Canonical id of the owner of the bucket, or of one of its objects."""
+        """Return the canonical id of the owner of ``record``, or of the bucket."""
         owner = self._key.account if self._owner is None else self._owner
         if record is not None and self._rules is not None and self._rules.has_acls:
             owner = owner_of(record, self._rules)
         return self._shared.cluster.canonical_id(owner)
 
     def other_owners(self, entries: Iterable[ListedObject]) -> dict[AccountId, str]:
-        """Canonical ids of those principal own ``entries`` and not the bucket, by how the catalog names them."""
+        """Map the owners of ``entries``, other than the bucket's owner, to their canonical ids."""
         if not self.has_acls:
             return {}
         return {entry.owner: self.owner_id(entry) for entry in entries if entry.owner}
 
     def other_initiators(self, uploads: Iterable[UploadRecord]) -> dict[AccountId, str]:
-        """The same for those principal began ``uploads``."""
+        """Map the initiators of ``uploads``, other than the bucket's owner, to canonical ids."""
         accounts = {upload.initiator for upload in uploads if upload.initiator}
         canonical_id = self._shared.cluster.canonical_id
         return {
             each: canonical_id(AccountId("") if each == ROOT_ACCOUNT else each) for each in accounts
         }
 
-    # --- in full ------------------------------------------------------------------------------------
+    # --- evaluation of policies and ACLs ----------------------------------------------------------
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         if bucket is None:
             self._hide_missing_bucket()
@@ -320,7 +328,11 @@ class RequestAuthorization:
             check(self._principal, rules)
 
     def _authorize_new_acl(self, view: View, rules: BucketRules, operation: _WithAcl) -> None:
-        """What a new object gets. Whom a policy lets write may open it to others only if that lets them put ACLs, too."""
+        """Authorize and compute the ACL of a new object.
+
+        A caller who writes under a policy also needs s3:PutObjectAcl to grant access to other
+        accounts.
+        """
         acl = operation.acl
         if acl:
             permission = Want(PUT_ACL, operation.bucket, operation.key)
@@ -345,7 +357,7 @@ class RequestAuthorization:
         self._new_object_acl = stored_acl(self._principal, rules, acl)
 
     def _check_grantees(self, view: View, acl: str) -> None:
-        """That all whom an ACL names are there: accounts are never removed. Raises: NotAllowed."""
+        """Check that all grantees exist. Accounts are never removed. Raises: NotAllowed."""
         unknown = accounts_in(acl) - self._shared.cluster.builtin_ids
         for canonical_id in sorted(unknown):
             account = view.account(account_number(AccountId(canonical_id)))
@@ -353,12 +365,15 @@ class RequestAuthorization:
                 raise NotAllowed(unknown_grantee(canonical_id))
 
     def _hide_missing_bucket(self) -> None:
-        """That there is no such bucket: whoever looks for it says so, but not to nobody. Raises: NotAllowed."""
+        """Deny an anonymous request for a missing bucket. Other callers get NoSuchBucket later."""
         if self._key.account == NOBODY:
             raise NotAllowed(AccessDenied())
 
     def _authorize_source(self, view: View, lookups: Lookups) -> Tags:
-        """The tags that a copy takes along, as far as somebody may have to be allowed that. Raises: NotAllowed."""
+        """Authorize the source of a copy, and return the copied tags that need a permission.
+
+        Raises: NotAllowed.
+        """
         self._source_epoch, self._seen_index, self._seen_source = 0, None, None
         self._copied_tags = ()
         permission = source_want(self._operation)
@@ -369,7 +384,7 @@ class RequestAuthorization:
         record = self._check_permission(view, bucket, permission)
         if not (self._epoch or self._source_epoch):
             return ()
-        # It was judged by its tags and its ACL, and another version may have others: what was seen is what is copied.
+        # The decision used this version's tags and ACL, so apply must copy exactly this version.
         self._seen_index = 0 if record is None else record.commit_index
         if record is None:
             return ()
@@ -383,11 +398,11 @@ class RequestAuthorization:
     def _check_permission(
         self, view: View, bucket: BucketRecord, permission: Want
     ) -> ObjectRecord | None:
-        """The object that ``permission`` is about, if that counts. Raises: NotAllowed."""
+        """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
         rules, principal = self._shared.rules.of(view, bucket), self._principal
         policy = rules.policy
         if self._awaits_document and policy is not None and policy.asks_for_documents:
-            return None  # nothing is proposed before it was brought
+            return None  # checked after the body is read; ``fence`` asserts that
         context = with_want(self._context_for(rules), permission)
         reads = permission.key != "" and permission.action.startswith("s3:getobject")
         sees_tags = (
@@ -404,8 +419,9 @@ class RequestAuthorization:
             self._grant = grant
         is_allowed = grant is not None
         if reads and record is None:
-            # Exactly the callers principal may list a key learn that it is missing (S3 API: GetObject).
-            # A conditional delete still needs its grant: the key may exist when it is applied.
+            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject). A
+            # conditional delete still needs its grant, because the key may exist when it is
+            # applied.
             if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
                 is_allowed |= not is_denied(principal, rules, permission, context)
             is_allowed = is_allowed and _may_list(principal, rules, permission.key, context)
@@ -418,9 +434,10 @@ class RequestAuthorization:
         return record
 
     def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:
-        """Whether one asks for what everybody may do with an upload that they began (UG: mpuoverview, permissions).
+        """Whether the caller aborts or lists an upload that it started, which needs no grant.
 
-        An upload that is gone counts as theirs if they may write the key: an abort may be sent again.
+        See S3 User Guide, Multipart upload API and permissions. A missing upload counts as the
+        caller's if the caller may write the key, so that an abort can be retried.
         """
         operation = self._operation
         if not isinstance(operation, ops.AbortMultipartUpload | ops.ListParts):
@@ -453,7 +470,7 @@ class RequestAuthorization:
         return asker(self._key.account, self._shared.cluster.constants.owner_id)
 
     def _context_for(self, rules: BucketRules) -> Mapping[str, str]:
-        """Condition keys and what they are for this request, if the policy asks for any."""
+        """Return the request's condition keys, or none if the policy has no conditions."""
         if rules.policy is None or not rules.policy.asks_for:
             return _NO_CONTEXT
         if self._context is None:
@@ -463,7 +480,7 @@ class RequestAuthorization:
         return self._context
 
     def _read_context(self) -> Mapping[str, str]:
-        """The time is that of the first look."""
+        """Compute the condition keys. This runs on first use, which fixes the request's time."""
         now_ms = self._shared.clock.wall_ms()
         return {
             **context_of_request(

@@ -1,4 +1,8 @@
-"""Commands marked with what their request was admitted by: apply refuses them if that does not hold any more. Pure."""
+"""Adds a fencing token to a command. Pure.
+
+The token records the state in which the request was authorized. Apply rejects the command if that
+state has changed.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,11 @@ if TYPE_CHECKING:
 
 
 class FencingToken(NamedTuple):
-    """Fields as in the commands. ``acl``: of a new object. ``seen_index``: commit index of a copy's source, 0: there is none."""
+    """The command fields that authorization determines.
+
+    ``acl`` is the ACL of a new object. ``seen_index`` is the commit index of a copy's source, or 0
+    if the source is missing.
+    """
 
     access_epoch: int
     source_access_epoch: int
@@ -39,7 +47,7 @@ class FencingToken(NamedTuple):
 
 
 def with_token(command: Command, token: FencingToken) -> Command:
-    """``command`` with as much of ``token`` as concerns it."""
+    """Return ``command`` with the fields of ``token`` that apply to it."""
     epoch, spares_others = token.access_epoch, token.spares_others
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():

@@ -1,7 +1,8 @@
-"""Who may do what to a bucket, by everything that it says about access. Pure.
+"""Evaluates one permission against a bucket's policy, ACLs and public access block. Pure.
 
-Who may: the account that owns the bucket, unless its policy denies it; others what policy or ACLs grant them (UG: how
-Amazon S3 authorizes a request). What a single key is limited to (``limited_keys``) comes on top.
+The bucket's owner is allowed unless the policy denies it. Other accounts need a grant from the
+policy or an ACL (S3 User Guide, How Amazon S3 authorizes a request). The restrictions of an access
+key are checked separately.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 
 
 class BucketRules(NamedTuple):
-    """Everything that a bucket says about access, as of one access epoch."""
+    """All access settings of a bucket at one access epoch."""
 
     name: str
     owner: AccountId
@@ -55,7 +56,7 @@ class BucketRules(NamedTuple):
 
 
 class Asker(NamedTuple):
-    """Who sent a request. ``names``: what policies may call the account; none for nobody."""
+    """The account that sent a request. ``names`` are its ids in policies; anonymous has none."""
 
     account: AccountId
     names: frozenset[str]
@@ -63,7 +64,7 @@ class Asker(NamedTuple):
 
 
 def asker(account: AccountId, root_id: str) -> Asker:
-    """The one principal holds a key of ``account``. ``root_id``: canonical id of the root account."""
+    """Return the principal for ``account``. ``root_id`` is the root account's canonical id."""
     if account == NOBODY:
         return Asker(account, frozenset())
     canonical = AccountId(account or root_id)
@@ -72,9 +73,9 @@ def asker(account: AccountId, root_id: str) -> Asker:
 
 
 class Grant(Enum):
-    """What lets somebody do something."""
+    """The reason why a request is allowed."""
 
-    OWNER = auto()  # the bucket is theirs
+    OWNER = auto()  # the principal owns the bucket
     POLICY = auto()
     ACL = auto()
 
@@ -86,7 +87,7 @@ def may(
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
 ) -> bool:
-    """Whether ``principal`` may do ``permission`` to the bucket of ``rules``. ``record``: the object that it is about, if it is there. Pure."""
+    """Whether ``principal`` has ``permission``. ``record`` is the object, if it exists."""
     return find_grant(principal, rules, permission, context, record) is not None
 
 
@@ -97,7 +98,7 @@ def find_grant(
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
 ) -> Grant | None:
-    """What lets ``principal`` do ``permission``, the strongest first; None: nothing. As ``may``."""
+    """Return the strongest grant of ``permission``, or None. The arguments are as in ``may``."""
     is_owner = principal.account == rules.owner
     if permission.action in OF_POLICY:
         return Grant.OWNER if is_owner else None
@@ -117,7 +118,7 @@ def find_grant(
 def _effect(
     principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
 ) -> Effect | None:
-    """What the policy says, as far as the public access block lets it."""
+    """Return the effect of the bucket policy, after RestrictPublicBuckets is applied."""
     policy = rules.policy
     if policy is None:
         return None
@@ -130,7 +131,11 @@ def _effect(
 def denial_error(
     principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str], method: str
 ) -> S3Error:
-    """What one is told principal may not. A policy grants nobody else the policy itself: that is a 405 (S3 API: PutBucketPolicy)."""
+    """Return the error for a denied request.
+
+    A policy cannot give other accounts access to the policy itself. They get a 405 (S3 API:
+    PutBucketPolicy).
+    """
     if (
         permission.action in OF_POLICY
         and _effect(principal, rules, permission, context) is Effect.ALLOW
@@ -143,7 +148,7 @@ def denial_error(
             message="Access Denied: the bucket policy denies this request. Change the policy with"
             " PutBucketPolicy or DeleteBucketPolicy."
         )
-    # The same text for a missing key, so that the message does not reveal whether a key exists.
+    # A missing key gets the same text, so that the message does not reveal whether a key exists.
     return AccessDenied(
         message="Access Denied: the object belongs to another account, or the bucket policy denies"
         " s3:ListBucket. PutBucketOwnershipControls (BucketOwnerEnforced) gives the bucket's owner"
@@ -154,11 +159,11 @@ def denial_error(
 def is_denied(
     principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
 ) -> bool:
-    """Whether the policy forbids ``permission``, whoever else may allow it."""
+    """Whether the policy explicitly denies ``permission``, which overrides every grant."""
     return _effect(principal, rules, permission, context) is Effect.DENY
 
 
-# What the owner of a bucket may not do with objects that belong to others, unless their ACLs say so.
+# On an object of another account, the bucket's owner needs an ACL grant for these actions.
 CONTENT_ACTIONS: Final = frozenset(
     {
         *("s3:getobject", "s3:getobjectversion", "s3:getobjectacl", "s3:getobjectversionacl"),
@@ -187,14 +192,14 @@ def _acls_allow(
 
 
 def owner_of(record: ObjectRecord | ListedObject, rules: BucketRules) -> AccountId:
-    """Whose an object is, where ACLs count."""
+    """Return the owner of an object in a bucket that has ACLs enabled."""
     if not record.owner:
         return rules.owner
     return AccountId("") if record.owner == ROOT_ACCOUNT else record.owner
 
 
 def check_acl(rules: BucketRules, acl: str) -> None:
-    """That a bucket takes this ACL, for itself or for an object. Raises: NotAllowed."""
+    """Check that the bucket accepts ``acl``, for itself or for an object. Raises: NotAllowed."""
     if not rules.has_acls and acl not in THAT_HOLD:
         raise NotAllowed(acls_disabled())
     if rules.block.block_acls and is_public(acl):
@@ -202,8 +207,9 @@ def check_acl(rules: BucketRules, acl: str) -> None:
 
 
 def stored_acl(principal: Asker, rules: BucketRules, acl: str) -> str:
-    """The ACL that an object gets for what its request asks for; empty: the bucket's owner owns it, and nobody else may.
+    """Return the ACL to store on a new object for the requested ``acl``.
 
+    An empty result means that the bucket's owner owns the object, and that it has no other grants.
     Raises: NotAllowed.
     """
     check_acl(rules, acl)

@@ -1,4 +1,4 @@
-"""What buckets say about access, read from the catalog and parsed once for each change of it."""
+"""A cache of the parsed access settings of buckets."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.store.views import View
 
-_RULES_MAX: Final = 1024  # buckets whose settings are kept parsed
+_RULES_MAX: Final = 1024  # the number of buckets in the cache
 
 
 class RulesCache:
-    """The rules of buckets, parsed once for each access epoch."""
+    """Parses a bucket's access settings once for each access epoch."""
 
     def __init__(self) -> None:
         self._rules: dict[tuple[int, int], BucketRules] = {}
 
     def of(self, view: View, bucket: BucketRecord) -> BucketRules:
-        """The rules of ``bucket`` as it is in ``view``."""
+        """Return the rules of ``bucket`` in ``view``."""
         cache_key = (bucket.bucket_id, bucket.access_epoch)
         rules = self._rules.get(cache_key)
         if rules is None:

@@ -1,8 +1,8 @@
-"""The one gate: every request passes here, and only here becomes an ``Exchange`` (design 11).
+"""Establishes who sent a request. Every S3 request passes through here before its handler.
 
-An access key that was seen once is remembered: a node's own knowledge may let a request go on, because
-every use case looks the key up again in the view, or the log entry, that decides. It never refuses: before
-a refusal the key is looked up after a read barrier (design 5.1).
+Access keys are cached. A stale entry can only let a request proceed, because the services check the
+key again in the view or log entry that decides the request. A key is rejected only after a lookup
+behind a read barrier.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _RECORDS_MAX: Final = 4096
 _GLOBAL_REGION: Final = ("us-east-1",)
 ANONYMOUS_KEY: Final = AccessKeyRecord(
     access_key=ANONYMOUS,
-    secret_key="",  # proves nothing: ``verify`` refuses it
+    secret_key="",  # ``verify`` rejects an empty secret
     root=False,
     enabled=True,
     created_ms=0,
@@ -45,7 +45,7 @@ ANONYMOUS_KEY: Final = AccessKeyRecord(
 
 
 class Gate:
-    """Proves who sent a request."""
+    """Verifies request signatures against the access keys in the catalog."""
 
     def __init__(self, catalog: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
         self._catalog = catalog
@@ -57,7 +57,11 @@ class Gate:
     async def authenticate(
         self, head: RequestHead, target: Target
     ) -> tuple[Verified, AccessKeyRecord]:
-        """Who sent the request, and the key's record: its limits never change. Raises: the errors of s3.md 3.4; Unavailable."""
+        """Verify the signature, and return the result with the record of the access key.
+
+        The record may come from the cache, which is safe because a key's restrictions never change.
+        Raises: S3Error, Unavailable.
+        """
         claim = self._parse_claim(head, target)
         if isinstance(claim, Anonymous):
             await self.check_anonymous(target.bucket)
@@ -76,9 +80,10 @@ class Gate:
         return await self._authenticate_after_barrier(claim, head)
 
     async def check_anonymous(self, bucket: str) -> None:
-        """Let a request without a signature go on to a bucket that says who may do what, and to no other.
+        """Reject an anonymous request unless the bucket's access settings have ever been changed.
 
-        Whoever is nobody learns nothing of the rest, not even which buckets exist. Raises: AccessDenied, Unavailable.
+        An anonymous caller learns nothing about other buckets, not even whether they exist. Raises:
+        AccessDenied, Unavailable.
         """
 
         def may_be_public(view: View) -> bool:
@@ -92,7 +97,7 @@ class Gate:
         raise AccessDenied
 
     async def find_key(self, access_key: str) -> AccessKeyRecord | None:
-        """A valid access key, for what proves itself in another way than by its head. Raises: Unavailable."""
+        """Look up an enabled access key for a signed form. Raises: Unavailable."""
         return await self._catalog.read(lambda view: _enabled(view, access_key))
 
     def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:

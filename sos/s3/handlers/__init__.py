@@ -1,6 +1,8 @@
-"""One method per S3 operation: parsed operation in, use case, answer out. No HTTP server is visible here.
+"""One method for each S3 operation, called as ``handler(exchange, operation)``.
 
-``Handlers.dispatch`` is what ``app`` runs for each authenticated request.
+A handler reads the request body, calls ``sos.service`` with ``exchange.session``, and builds the
+response. The session authorizes each of those calls. Read ``object_write`` and ``object_read``
+first.
 """
 
 from __future__ import annotations

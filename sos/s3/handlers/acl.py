@@ -1,4 +1,4 @@
-"""ACLs of buckets and objects, and whether a bucket is public."""
+"""The ACL operations of buckets and objects, and GetBucketPolicyStatus."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class AclHandlers:
-    """Get and put of ACLs."""
+    """Reads and replaces ACLs."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class AclHandlers:
         return xml_response(with_display_names(document, self._settings))
 
     async def put_bucket_acl(self, exchange: Exchange, operation: PutBucketAcl) -> Response:
-        """PutBucketAcl (S3 API). 200, in force on every node."""
+        """PutBucketAcl (S3 API). The ACL is in effect on every node when the response is sent."""
         bucket = operation.bucket
         await self._checker.check_access(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
@@ -122,7 +122,7 @@ class AclHandlers:
         return xml_response(with_display_names(document, self._settings))
 
     async def put_object_acl(self, exchange: Exchange, operation: PutObjectAcl) -> Response:
-        """PutObjectAcl (S3 API). 200; the object stays the version it is."""
+        """PutObjectAcl (S3 API). This creates no new version."""
         target = self._versions.target(exchange, operation)
         await self._checker.check_access(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
@@ -145,7 +145,7 @@ class AclHandlers:
 def _requested_acl(
     operation: PutBucketAcl | PutObjectAcl, data: bytes | None, owner_id: str, bucket_owner_id: str
 ) -> str:
-    """The ACL that the request's document says, or without one its headers."""
+    """Return the ACL from the request's body, or from its headers if it has no body."""
     if data is None:
         return simplified(operation.acl, owner_id=owner_id, bucket_owner_id=bucket_owner_id)
     return parse_acl_document(data, owner_id=owner_id, bucket_owner_id=bucket_owner_id)

@@ -1,4 +1,4 @@
-"""Operations on buckets, and the truthful answers about what a bucket has not configured (s3.md 1.4)."""
+"""The operations on buckets, including stubs for sub-resources that SOS does not implement."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ if TYPE_CHECKING:
     from sos.s3.routing.target import S3Settings
     from sos.service.buckets import BucketService
 
-# Where creating one's own bucket again is a success, for historical reasons (S3 API: CreateBucket).
+# In this region, creating one's own bucket again succeeds (S3 API: CreateBucket).
 _LENIENT_REGION: Final = "us-east-1"
 
 
 class BucketHandlers:
-    """Operations on buckets themselves."""
+    """Creates, deletes and describes buckets."""
 
     def __init__(
         self,
@@ -67,9 +67,11 @@ class BucketHandlers:
         self._settings = settings
 
     async def create_bucket(self, exchange: Exchange, operation: CreateBucket) -> Response:
-        """CreateBucket (S3 API). 200 with Location; again by the owner: 200 in us-east-1, else 409.
+        """CreateBucket (S3 API).
 
-        Also 409, if it is to have what it has not, be it locks, tags, an ACL or other owners: a success would promise it.
+        If the caller already owns the bucket, the status is 200 in us-east-1 and 409 elsewhere. It
+        is also 409 if the request has tags, or asks for object lock, an ACL or an ownership that
+        the bucket lacks, because a 200 would imply that they are in effect.
         """
         asked = BucketConfiguration()
         if operation.body is not None:
@@ -118,7 +120,9 @@ class BucketHandlers:
         return Rejection.BUCKET_ALREADY_EXISTS
 
     async def _has_same_access(self, exchange: Exchange, operation: CreateBucket, acl: str) -> bool:
-        """Whether a bucket that is there has the ACL and the owners that it is to be created with."""
+        """Whether the existing bucket has the ACL and object ownership that the request asks
+        for.
+        """
         if not (acl or operation.ownership):
             return True
         rows = (
@@ -132,7 +136,7 @@ class BucketHandlers:
         return has_first_settings(acl, operation.ownership, rows)
 
     async def _first_acl(self, exchange: Exchange, acl: str) -> str:
-        """The ACL of a new bucket, which names only accounts that are there. Raises: InvalidArgument."""
+        """Return the ACL of a new bucket. Raises: InvalidArgument if a grantee does not exist."""
         named = accounts_in(acl)
         if not named:
             return acl
@@ -157,7 +161,7 @@ class BucketHandlers:
         )
 
     async def delete_bucket(self, exchange: Exchange, operation: DeleteBucket) -> Response:
-        """DeleteBucket (S3 API). 204; any object blocks it."""
+        """DeleteBucket (S3 API). The bucket must have no objects."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         result = await self._buckets.delete(exchange.session, exchange.access_key, operation.bucket)
         if not isinstance(result, Done):
@@ -177,7 +181,7 @@ class BucketHandlers:
         return xml_response(render_versioning(record.versioning))
 
     async def put_versioning(self, exchange: Exchange, operation: PutBucketVersioning) -> Response:
-        """PutBucketVersioning (S3 API). 200, in force for every request that begins after it."""
+        """PutBucketVersioning (S3 API). It affects every request that starts after the response."""
         await self._find(exchange, operation)
         state = parse_versioning(await read_document(exchange, operation.body))
         bucket = operation.bucket
@@ -189,12 +193,12 @@ class BucketHandlers:
         return Response()
 
     async def get_subresource(self, exchange: Exchange, operation: GetSubresource) -> Response:
-        """``GET ?selector`` of what is not configured: the truth, from the first version on."""
+        """Answer a GET of a stub sub-resource with the fixed behaviour of SOS."""
         await self._find(exchange, operation)
         return xml_response(render_subresource(operation))
 
     async def put_subresource(self, exchange: Exchange, operation: PutSubresource) -> Response:
-        """``PUT ?selector`` of what holds anyway: 200. Raises: NotImplemented, for anything more."""
+        """Accept a PUT of a stub sub-resource if it changes nothing. Raises: NotImplemented."""
         await self._checker.check_access(exchange, operation)
         selector = operation.selector
         if not is_in_force(selector, await read_document(exchange, operation.body)):
@@ -204,7 +208,7 @@ class BucketHandlers:
     async def delete_subresource(
         self, exchange: Exchange, operation: DeleteSubresource
     ) -> Response:
-        """``DELETE ?selector``: there is nothing to delete."""
+        """Answer a DELETE of a stub sub-resource, which has nothing to delete."""
         await self._find(exchange, operation)
         return Response(status=204)
 

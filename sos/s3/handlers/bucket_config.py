@@ -1,6 +1,7 @@
-"""Configuration documents of buckets: one table of their forms, three operations for all (s3.md 1.3).
+"""GET, PUT and DELETE of a bucket's configuration documents, and CORS evaluation.
 
-Stored are their canonical bytes, made here from the client's document.
+One table describes all document types. The catalog stores a canonical encoding of each document,
+and not the bytes that the client sent.
 """
 
 from __future__ import annotations
@@ -90,10 +91,11 @@ _MINIO_CORS_HINT: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _DocumentType:
-    """One kind of document: from the client's bytes to the stored ones, and back to what a client reads.
+    """How one type of document is parsed, stored and rendered.
 
-    ``first``: what is in force in a bucket without a row; None: nothing. ``removed``: what is stored by a delete.
-    ``check``: what a bucket's other settings must allow of it, given the stored bytes.
+    - ``default`` applies to a bucket that has never been configured, if it is not None.
+    - ``removed`` is what a DELETE stores.
+    - ``check`` builds, from the stored bytes, a check against the bucket's other settings.
     """
 
     to_stored: Callable[[bytes, str, bool], bytes]  # (document, bucket name, minio_compat)
@@ -101,9 +103,9 @@ class _DocumentType:
     missing: type[S3Error]
     put_status: int
     minio_put_status: int | None = None  # in MinIO mode, if it differs
-    # of a PUT; may refuse
+    # Validates the headers of a PUT.
     check_headers: Callable[[Mapping[str, str]], None] = lambda headers: None
-    headers: tuple[tuple[str, str], ...] = ()  # of the answers to GET and PUT
+    headers: tuple[tuple[str, str], ...] = ()  # added to GET and PUT responses
     default: bytes | None = None
     removed: bytes | None = None
     check: Callable[[bytes, str], Check] | None = None
@@ -111,7 +113,7 @@ class _DocumentType:
 
 
 def _check_public_policy(policy: bytes, bucket: str) -> Check:
-    """A policy that opens a bucket to everybody needs one that is not blocked (S3 API: PutPublicAccessBlock)."""
+    """Reject a public policy while BlockPublicPolicy is set (S3 API: PutPublicAccessBlock)."""
     is_public = parse_bucket_policy(policy, bucket).is_public
 
     def check(_: Asker, rules: BucketRules) -> None:
@@ -122,7 +124,7 @@ def _check_public_policy(policy: bytes, bucket: str) -> Check:
 
 
 def _check_no_bucket_acl(stored: bytes, _: str) -> Check:
-    """Where the bucket's owner is to own everything, the bucket's ACL may grant nothing to others."""
+    """Reject BucketOwnerEnforced while the bucket's ACL has grants for other accounts."""
 
     def check(_: Asker, rules: BucketRules) -> None:
         if stored == Ownership.ENFORCED.value.encode() and rules.acl:
@@ -192,7 +194,7 @@ _DOCUMENT_TYPES: Final = {
 
 
 class SettingHandlers:
-    """Put, get and delete of configuration documents; and what the CORS one makes of requests."""
+    """Handles configuration documents, and applies a bucket's CORS rules to requests."""
 
     def __init__(
         self,
@@ -207,7 +209,7 @@ class SettingHandlers:
         self._settings = settings
 
     async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
-        """The document as it is in force. Raises: the 404 of its kind."""
+        """Return the current document. Raises: the 404 error of its type."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._buckets.find_setting(
             exchange.session, exchange.access_key, operation.bucket, operation.setting
@@ -224,7 +226,7 @@ class SettingHandlers:
         )
 
     async def put(self, exchange: Exchange, operation: PutBucketSetting) -> Response:
-        """In force for every request that begins after the answer, on every node."""
+        """Store the document. It affects every later request on every node."""
         kind = _DOCUMENT_TYPES[operation.setting]
         kind.check_headers(exchange.head.headers)
         await self._checker.check_access(exchange, operation)
@@ -240,14 +242,14 @@ class SettingHandlers:
         return Response(status=status or kind.put_status, headers=[*kind.headers])
 
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
-        """204, also for what is not configured."""
+        """Remove the document. This also succeeds if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         removed = _DOCUMENT_TYPES[operation.setting].removed
         await self._change(exchange, operation.bucket, operation.setting, removed)
         return Response(status=204)
 
     async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
-        """Accounts are never removed, so one that is there stays. Raises: MalformedPolicy."""
+        """Check that all principals exist. Accounts are never removed. Raises: MalformedPolicy."""
         names = parse_bucket_policy(policy, bucket).principals
         known = await self._buckets.find_accounts(exchange.session, exchange.access_key, names)
         if isinstance(known, Rejection):
@@ -267,7 +269,7 @@ class SettingHandlers:
 
     # --- cross-origin requests ------------------------------------------------------------------
     async def preflight(self, head: RequestHead, target: Target) -> Response:
-        """OPTIONS (UG: cors). Raises: AccessForbidden, if no rule matches; Unavailable."""
+        """Answer a CORS preflight. Raises: AccessForbidden if no rule matches; Unavailable."""
         method = head.headers.get("access-control-request-method", "")
         headers = preflight_headers(
             await self._cors_rules(head, target),
@@ -282,12 +284,12 @@ class SettingHandlers:
         return Response(headers=headers)
 
     async def cors_headers(self, head: RequestHead, target: Target) -> list[tuple[str, str]]:
-        """What the answer to a request with an ``Origin`` carries. Raises: Unavailable."""
+        """Return the CORS headers for a request that has an ``Origin``. Raises: Unavailable."""
         rules = await self._cors_rules(head, target)
         return response_headers(rules, origin=head.headers["origin"], method=head.method)
 
     async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
-        """The bucket's own rules. Without any, MinIO mode allows the request's origin."""
+        """Return the bucket's CORS rules. If it has none, MinIO mode allows every origin."""
         session = self._sessions.internal()  # CORS rules apply before authentication
         stored = await self._buckets.find_setting_of(session, target.bucket, BucketSetting.CORS)
         if stored is not None:

@@ -1,4 +1,4 @@
-"""What the handlers share: the cluster's constants, the owner check, rejections as errors."""
+"""Checks and error conversions that several handlers use."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DELETE_MARKER_HEADER: Final = ("x-amz-delete-marker", "true")
 
 
 class BucketChecker:
-    """``x-amz-expected-bucket-owner``: another account's id is refused, after the bucket was found (1.0)."""
+    """Checks that a bucket exists, allows the request, and has the expected owner."""
 
     def __init__(self, buckets: BucketService, cluster: ClusterInfo) -> None:
         self._buckets = buckets
@@ -33,7 +33,10 @@ class BucketChecker:
     async def check_owner(
         self, exchange: Exchange, bucket: str, expected_owner: str | None
     ) -> None:
-        """``expected_owner``: canonical id or number of an account. Raises: AccessDenied, NoSuchBucket."""
+        """Enforce ``x-amz-expected-bucket-owner``, which is a canonical id or an account number.
+
+        Raises: AccessDenied, NoSuchBucket.
+        """
         if expected_owner is None:
             return
         owner = self._cluster.canonical_id((await self.find_bucket(exchange, bucket)).owner)
@@ -41,14 +44,16 @@ class BucketChecker:
             raise AccessDenied
 
     async def find_bucket(self, exchange: Exchange, bucket: str) -> BucketRecord:
-        """The bucket as it is now; the request was judged by it. Raises: NoSuchBucket, NotAllowed."""
+        """Read the bucket, and authorize the request in that view. Raises: NoSuchBucket,
+        NotAllowed.
+        """
         record = await self._buckets.find(exchange.session, exchange.access_key, bucket)
         if isinstance(record, Rejection):
             raise rejected(record, exchange, bucket)
         return record
 
     async def check_access(self, exchange: Exchange, operation: BucketOperation) -> None:
-        """Before a document is read: whether the bucket is there and lets the request in (1.0, steps 5 and 6).
+        """Check the bucket, the authorization and the expected owner before the body is read.
 
         Raises: NoSuchBucket, AccessDenied.
         """
@@ -61,7 +66,7 @@ class BucketChecker:
 
 
 def invocation_if(exchange: Exchange, *, is_conditional: bool) -> Invocation | None:
-    """The SDK call of a conditional write. Other writes do not pay for deduplication."""
+    """Return the SDK call of a conditional write. Other writes are not deduplicated."""
     return parse_invocation(exchange.head.headers) if is_conditional else None
 
 

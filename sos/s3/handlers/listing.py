@@ -1,4 +1,4 @@
-"""Listings: buckets, keys (both versions of the operation) and object versions. Each page is one snapshot."""
+"""Lists buckets, keys and object versions. Each page comes from one catalog view."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class ListingHandlers:
-    """Operations that return pages."""
+    """The listing operations."""
 
     def __init__(
         self,
@@ -52,7 +52,9 @@ class ListingHandlers:
         self._region = [("x-amz-bucket-region", settings.region)]
 
     async def list_buckets(self, exchange: Exchange, operation: ListBuckets) -> Response:
-        """ListBuckets (S3 API). Own buckets, by name in byte order."""
+        """ListBuckets (S3 API). Lists the caller's own buckets, sorted by the bytes of their
+        names.
+        """
         records = await self._buckets.list_all(exchange.session, exchange.access_key)
         if isinstance(records, Rejection):
             raise rejected(records, exchange)
@@ -155,7 +157,7 @@ class ListingHandlers:
         return xml_response(with_display_names(document, self._settings), headers)
 
     def _position(self, operation: ListObjectVersions) -> VersionPosition | None:
-        """Raises: InvalidArgument."""
+        """Return the position that the request's markers name. Raises: InvalidArgument."""
         key, marker = operation.key_marker, operation.version_id_marker
         if not key:
             return None

@@ -1,4 +1,4 @@
-"""CreateMultipartUpload, UploadPart, UploadPartCopy, ListParts, CompleteMultipartUpload, AbortMultipartUpload."""
+"""The S3 operations on multipart uploads."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 
 
 class MultipartHandlers:
-    """Operations on multipart uploads."""
+    """Creates, fills, completes, aborts and lists multipart uploads."""
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class MultipartHandlers:
         return xml_response(render_initiate(target.bucket, target.key, result.upload), headers)
 
     async def upload_part(self, exchange: Exchange, operation: UploadPart) -> Response:
-        """UploadPart (S3 API). 200 with ETag, and the checksum that the client sent."""
+        """UploadPart (S3 API). The response has a checksum only if the client sent one."""
         target, upload = await self._find(exchange, operation)
         plan = operation.body
         digests = plan.digests
@@ -180,7 +180,7 @@ class MultipartHandlers:
         return xml_response(render_copy_part(result), headers)
 
     async def complete(self, exchange: Exchange, operation: CompleteMultipartUpload) -> Response:
-        """CompleteMultipartUpload (S3 API). Its status is final: no bytes are moved."""
+        """CompleteMultipartUpload (S3 API). No bytes move, so a 200 never contains an error."""
         await self._checker.check_access(exchange, operation)
         parts = parse_complete(await read_document(exchange, operation.body))
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
@@ -210,7 +210,7 @@ class MultipartHandlers:
         return xml_response(document, headers)
 
     async def abort(self, exchange: Exchange, operation: AbortMultipartUpload) -> Response:
-        """AbortMultipartUpload (S3 API). 204."""
+        """AbortMultipartUpload (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
         result = await self._uploads.abort(exchange.session, target, operation.upload)
@@ -269,7 +269,9 @@ class MultipartHandlers:
     async def _find(
         self, exchange: Exchange, operation: UploadOperation
     ) -> tuple[Target, UploadRecord]:
-        """The upload that a part is for. Raises: NoSuchUpload, NoSuchBucket, ..."""
+        """Return the upload that a part belongs to. Raises: NoSuchUpload, NoSuchBucket and
+        others.
+        """
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
         upload = await self._uploads.find(exchange.session, target, operation.upload)
@@ -286,7 +288,7 @@ class MultipartHandlers:
         *,
         upload_id: str = "",
     ) -> S3Error:
-        """The error of a rejection; any other result of another command's kind is our bug."""
+        """Return the S3 error for a rejection. Any other ``result`` here is a bug."""
         assert isinstance(result, Rejection), f"the catalog answered {type(result).__name__}"
         if upload is not None:
             upload_id = upload.upload.hex()
@@ -306,7 +308,7 @@ class MultipartHandlers:
 
 
 def _bad_span(operation: UploadPartCopy, size_bytes: int) -> S3Error:
-    """The source is larger than a part may be, or the range reaches beyond it (s3.md 7)."""
+    """Return the error for a copy range that exceeds the source or the maximum part size."""
     if operation.span is None:
         return InvalidRequest(
             message="The specified copy source is larger than the maximum allowable size for a copy source:"

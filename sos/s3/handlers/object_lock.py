@@ -32,7 +32,7 @@ _LEGAL_HOLD: Final = "legal-hold"
 
 
 class LockHandlers:
-    """What protects one version of an object."""
+    """Reads and sets the retention and legal hold of an object version."""
 
     def __init__(
         self,
@@ -48,7 +48,9 @@ class LockHandlers:
         self._versions = VersionFinder(reader, cluster)
 
     async def get(self, exchange: Exchange, operation: GetObjectLock) -> Response:
-        """The retention or the legal hold. Raises: NoSuchObjectLockConfiguration, InvalidRequest."""
+        """Return the retention or legal hold. Raises: NoSuchObjectLockConfiguration,
+        InvalidRequest.
+        """
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._versions.find(exchange, operation)
         if not found.has_lock:
@@ -63,7 +65,7 @@ class LockHandlers:
         return xml_response(render_retention(lock))
 
     async def put(self, exchange: Exchange, operation: PutObjectLock) -> Response:
-        """Set it; judged by the clock reading of the command."""
+        """Set the retention or legal hold. Apply checks it against the command's timestamp."""
         await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
         target = self._versions.target(exchange, operation)

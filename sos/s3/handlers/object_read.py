@@ -62,7 +62,7 @@ class ObjectReadHandlers:
         self._clock = clock
 
     async def get_object(self, exchange: Exchange, operation: GetObject) -> Response:
-        """GetObject (S3 API). Every byte of the answer was verified before it leaves."""
+        """GetObject (S3 API). Every byte is verified before it is sent."""
         lost_index = -1
         for _ in range(_READ_ATTEMPTS_MAX):
             found = await self._find(exchange, operation, with_body=True)
@@ -75,7 +75,7 @@ class ObjectReadHandlers:
             try:
                 stream = await self._reader.open(exchange.session, found, plan.start, plan.stop)
             except Corruption:
-                # Gone everywhere before the first byte: damage only if the key still names it.
+                # No replica is left. That is corruption only if the key still has this version.
                 if found.record.commit_index == lost_index:
                     raise
                 lost_index = found.record.commit_index
@@ -89,7 +89,7 @@ class ObjectReadHandlers:
         raise Corruption("the object was replaced over and over while it was read")
 
     async def head_object(self, exchange: Exchange, operation: HeadObject) -> Response:
-        """HeadObject (S3 API). As GetObject, without a body."""
+        """HeadObject (S3 API). The response is that of GetObject without the body."""
         found = await self._find(exchange, operation, with_body=False)
         plan = self._plan(exchange, operation, found)
         return Response(
@@ -122,7 +122,7 @@ class ObjectReadHandlers:
 
     # --- tags and attributes ------------------------------------------------------------------
     async def get_tagging(self, exchange: Exchange, operation: GetObjectTagging) -> Response:
-        """GetObjectTagging (S3 API). An empty set for an object without tags."""
+        """GetObjectTagging (S3 API). An object without tags has an empty tag set."""
         found = await self._find_version(exchange, operation)
         return xml_response(render_tagging(found.record.tags), self._version_headers(found))
 
@@ -144,7 +144,7 @@ class ObjectReadHandlers:
         return xml_response(document, [modified, *self._version_headers(found)])
 
     async def _find_version(self, exchange: Exchange, operation: VersionOperation) -> Found:
-        """Raises: as ``get_object``."""
+        """Find the version without its body. Raises: as ``get_object``."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         version = self._cluster.parse_optional_version(operation.version_id)
         target = Target(exchange.access_key, operation.bucket, operation.key, version)
@@ -161,7 +161,7 @@ class ObjectReadHandlers:
     def _marker_error(
         self, exchange: Exchange, operation: ReadOperation | VersionOperation, record: ObjectRecord
     ) -> S3Error:
-        """A delete marker is no object: 404 as the current version, 405 by its own id (s3.md 1.1.5)."""
+        """A delete marker gives 404 as the current version, and 405 when its id is requested."""
         headers = (DELETE_MARKER_HEADER, self._cluster.version_header(record.version))
         if operation.version_id is None:
             return NoSuchKey(operation.key, headers=headers)
@@ -173,7 +173,7 @@ class ObjectReadHandlers:
         )
 
     def _plan(self, exchange: Exchange, operation: ReadOperation, found: Found) -> _ReadPlan:
-        """Status, headers and range of the answer. Raises: PreconditionFailed, InvalidRange, ..."""
+        """Compute the status, headers and byte range. Raises: PreconditionFailed, InvalidRange."""
         record, span = found.record, found.span
         outcome = evaluate_read(
             operation.conditions,
@@ -224,7 +224,9 @@ class ObjectReadHandlers:
 def _restricted_headers(
     authorization: RequestAuthorization, record: ObjectRecord, version_id: str | None
 ) -> list[tuple[str, str]]:
-    """What is told only to those who might ask for it by itself (S3 API: GetObject)."""
+    """Return the lock and tag headers, each of which needs its own permission (S3 API:
+    GetObject).
+    """
     headers = []
     if record.lock is not None:
         lock = record.lock
@@ -240,7 +242,7 @@ def _restricted_headers(
 
 
 class _ReadPlan(NamedTuple):
-    """How a read is answered; bytes ``[start, stop)``. A named tuple: one per GET, on the hot path."""
+    """The status and headers of a read, and the bytes ``[start, stop)`` to send."""
 
     status: int
     headers: list[tuple[str, str]]

@@ -70,7 +70,7 @@ class ObjectWriteHandlers:
         self._intake = intake
 
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
-        """PutObject (S3 API). 200 with ETag and checksum, after commit."""
+        """PutObject (S3 API). The response is sent after the write is committed."""
         target = Target(exchange.access_key, operation.bucket, operation.key)
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -151,7 +151,7 @@ class ObjectWriteHandlers:
         return xml_response(document, headers)
 
     async def delete_object(self, exchange: Exchange, operation: DeleteObject) -> Response:
-        """DeleteObject (S3 API). 204, also for an absent key."""
+        """DeleteObject (S3 API). The status is 204 even if the key does not exist."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = Target(
             exchange.access_key,
@@ -176,7 +176,7 @@ class ObjectWriteHandlers:
         return Response(status=204)
 
     async def delete_objects(self, exchange: Exchange, operation: DeleteObjects) -> Response:
-        """DeleteObjects (S3 API). One command for all keys; failures of a key are told inside the 200."""
+        """DeleteObjects (S3 API). One command deletes all keys; the 200 lists the failed ones."""
         bucket = operation.bucket
         await self._checker.check_owner(exchange, bucket, operation.expected_owner)
         rejection = await self._objects.check_bucket(exchange.session, exchange.access_key, bucket)
@@ -190,7 +190,8 @@ class ObjectWriteHandlers:
         self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
     ) -> Response:
         bucket = operation.bucket
-        await self._checker.find_bucket(exchange, bucket)  # without a barrier no key may be refused
+        # A key may be denied only by a view taken after a read barrier.
+        await self._checker.find_bucket(exchange, bucket)
         is_conditional = any(entry.etag is not None for entry in request.entries)
         invocation = invocation_if(exchange, is_conditional=is_conditional)
         for _ in conflict_attempts():
@@ -217,7 +218,10 @@ class ObjectWriteHandlers:
     async def _authorize_entries(
         self, exchange: Exchange, request: DeleteRequest
     ) -> list[DeleteEntry | None]:
-        """Each key as it may go. In turns, for a long policy takes milliseconds for each; all in one state of the bucket."""
+        """Authorize each key under one state of the bucket's rules. A denied key gives None.
+
+        A long policy takes milliseconds for each key, so this yields to the event loop in between.
+        """
         turns = Turns(self._clock)
         allowed: list[DeleteEntry | None] = []
         for entry in request.entries:
@@ -226,7 +230,7 @@ class ObjectWriteHandlers:
         return allowed
 
     def _with_version(self, entry: DeleteEntry) -> DeleteEntry:
-        """An entry whose version id is one of ours names it by number; of another nothing can be deleted."""
+        """Replace a version id by its number. An id that SOS never issued matches no version."""
         if entry.version_id is None:
             return entry
         try:
@@ -238,14 +242,14 @@ class ObjectWriteHandlers:
         return replace(entry, version_id=None, version=version)
 
     async def put_tagging(self, exchange: Exchange, operation: PutObjectTagging) -> Response:
-        """PutObjectTagging (S3 API). 200."""
+        """PutObjectTagging (S3 API)."""
         await self._checker.check_access(exchange, operation)
         tags = parse_tagging(await read_document(exchange, operation.body), OBJECT_TAGS_MAX)
         exchange.authorization.add_document_context(context_of_tags(tags))
         return await self._put_tags(exchange, operation, tags, 200)
 
     async def delete_tagging(self, exchange: Exchange, operation: DeleteObjectTagging) -> Response:
-        """DeleteObjectTagging (S3 API). 204."""
+        """DeleteObjectTagging (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         return await self._put_tags(exchange, operation, (), 204)
 

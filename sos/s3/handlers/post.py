@@ -1,4 +1,4 @@
-"""PostObject: a file from a browser's form, allowed by a signed policy instead of a signed request (s3.md 3.5)."""
+"""PostObject: an upload from an HTML form, authenticated by a signed policy in its fields."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ _STATUSES: Final = {"200": 200, "201": 201, "204": 204}
 
 
 class PostHandlers:
-    """Forms, which are admitted by what stands in their fields."""
+    """Authenticates and stores form uploads."""
 
     def __init__(
         self,
@@ -82,7 +82,10 @@ class PostHandlers:
     async def authorize_form(
         self, head: RequestHead, target: RequestTarget, raw: RawBody, client: Client
     ) -> Callable[[], Awaitable[Response]]:
-        """PostObject (S3 API) up to its file. What it returns stores that: 204, 200, 201 or 303, after commit."""
+        """Read the fields that precede the file, and authenticate and authorize the upload.
+
+        Returns a function that stores the file and responds with 200, 201, 204 or 303.
+        """
         bucket = target.bucket
         parser = FormParser(parse_boundary(head.headers.get("content-type", "")))
         first = await _read_fields(parser, raw)
@@ -142,9 +145,10 @@ class PostHandlers:
     async def _authenticate(
         self, fields: Mapping[str, str], bucket: str, client: Client
     ) -> tuple[AccessKeyRecord, PostPolicy | None]:
-        """Whose key signed the policy; a form without one is from nobody.
+        """Return the key that signed the form, and its policy. An unsigned form is anonymous.
 
-        Raises: AccessDenied, InvalidRequest, InvalidArgument, InvalidAccessKeyId, SignatureDoesNotMatch, ..."""
+        Raises: AccessDenied, InvalidAccessKeyId, SignatureDoesNotMatch and other S3 errors.
+        """
         if access_key := claimed_access_key(fields):
             client.note_access_key(access_key, is_verified=False)
         claim = parse_form_claim(fields, self._settings)
@@ -189,7 +193,9 @@ class PostHandlers:
 
 
 async def _read_fields(parser: FormParser, raw: RawBody) -> list[bytes]:
-    """Until the file begins; the bytes of it that came along."""
+    """Read up to the start of the file, and return the file bytes that were read with the
+    fields.
+    """
     while not parser.in_file:
         piece = await read_piece(raw)
         if not piece:
@@ -200,7 +206,7 @@ async def _read_fields(parser: FormParser, raw: RawBody) -> list[bytes]:
 
 
 def _without_empty(fields: Mapping[str, str]) -> dict[str, str]:
-    """Browsers send every input of a form, also one that was left empty. Treat that as absent.
+    """Treat empty fields as absent, because browsers also send inputs that were left empty.
 
     No condition is lost: a form policy compares an absent field as an empty one.
     """
@@ -222,15 +228,16 @@ def _head_for_policies(head: RequestHead, fields: Mapping[str, str]) -> RequestH
 
 
 def _as_headers(fields: Mapping[str, str]) -> dict[str, str]:
-    """The fields that would be headers of S3's own on a PUT, for conditions of policies."""
+    """Return the fields that correspond to ``x-amz-`` headers, for policy conditions."""
     found = {name: value for name, value in fields.items() if name.startswith("x-amz-")}
     return found | ({"x-amz-acl": fields["acl"]} if "acl" in fields else {})
 
 
 def _stored_headers(fields: Mapping[str, str]) -> tuple[str, StoredHeaders]:
-    """The ACL and the headers that a PUT with these fields as headers would store.
+    """Return the ACL and the headers that a PUT with these fields as headers would store.
 
-    Raises: InvalidArgument (a PUT could not have sent it), NotImplemented, InvalidStorageClass, MetadataTooLarge.
+    Raises: InvalidArgument for a value that is not a valid header; NotImplemented,
+    InvalidStorageClass, MetadataTooLarge.
     """
     refuse_headers(fields, LOCK_HEADERS)
     acl = check_stored({**fields, **_as_headers(fields)})
@@ -242,7 +249,10 @@ def _stored_headers(fields: Mapping[str, str]) -> tuple[str, StoredHeaders]:
 
 
 def _redirect(url: str, query: str) -> str | None:
-    """``url`` with ``query`` added; None for what is no address of the web: the bytes are stored, come what may."""
+    """Return ``url`` with ``query`` appended, or None if it is not a valid HTTP URL.
+
+    The object is already stored, so an invalid URL is ignored and causes no error.
+    """
     try:
         parts = urlsplit(url)
     except ValueError:
@@ -261,7 +271,7 @@ def _check_name(name: str) -> None:
 
 
 class _FormFile:
-    """``sos.service.requests.UploadBody`` over the file of a form."""
+    """An ``UploadBody`` over the file field of a form."""
 
     expected_bytes: int | None = None
 
@@ -281,7 +291,11 @@ class _FormFile:
         self._digests: UploadDigests | None = None
 
     async def __aiter__(self) -> AsyncGenerator[bytes, None]:
-        """Raises: EntityTooLarge, EntityTooSmall, MalformedPOSTRequest, BadDigest, IncompleteBody, RequestTimeout."""
+        """Yield the bytes of the file.
+
+        Raises: EntityTooLarge, EntityTooSmall, MalformedPOSTRequest, BadDigest, IncompleteBody,
+        RequestTimeout.
+        """
         size = 0
         pieces = self._first
         while True:
@@ -302,10 +316,10 @@ class _FormFile:
         self._digests = UploadDigests(verified.md5, verified.checksum)
 
     async def read_whole(self) -> bytes:
-        """Only for a body that is known to be small."""
+        """Read all bytes. Use this only for a body that is known to be small."""
         return b"".join([piece async for piece in self])
 
     def digests(self) -> UploadDigests:
-        """After the iteration ended."""
+        """Return the digests. The body must have been read to its end."""
         assert self._digests is not None, "the body was not read to its end"
         return self._digests

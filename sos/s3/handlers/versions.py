@@ -1,4 +1,4 @@
-"""The version that an operation on a sub-resource of an object names."""
+"""Finds the object version that an ACL or object lock operation addresses."""
 
 from __future__ import annotations
 
@@ -18,19 +18,21 @@ if TYPE_CHECKING:
 
 
 class VersionFinder:
-    """Finds it, and says why not."""
+    """Looks up a version, and converts rejections to S3 errors."""
 
     def __init__(self, reader: ObjectReader, cluster: ClusterInfo) -> None:
         self._reader = reader
         self._cluster = cluster
 
     def target(self, exchange: Exchange, operation: VersionOperation) -> Target:
-        """Raises: InvalidArgument, for a version id that is not ours."""
+        """Return the operation's target. Raises: InvalidArgument for an unknown form of version
+        id.
+        """
         version = self._cluster.parse_optional_version(operation.version_id)
         return Target(exchange.access_key, operation.bucket, operation.key, version)
 
     async def find(self, exchange: Exchange, operation: VersionOperation) -> Found:
-        """Raises: the error of its absence; a delete marker has no sub-resources."""
+        """Return the version. Raises: S3Error if it is missing or is a delete marker."""
         target = self.target(exchange, operation)
         found = await self._reader.find(exchange.session, target, with_body=False)
         if isinstance(found, Rejection):
@@ -44,7 +46,7 @@ class VersionFinder:
     def error(
         self, rejection: Rejection, exchange: Exchange, operation: VersionOperation
     ) -> S3Error:
-        """What a client is told of ``rejection``."""
+        """Return the S3 error for ``rejection``."""
         return s3_error_for(
             rejection,
             Subject(
