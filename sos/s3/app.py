@@ -150,7 +150,7 @@ class S3App:
                 log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
                 status, record.error_code = 500, InternalError.code
                 connection.abort()  # the head was sent, so only an abort can signal the failure
-            except Exception as error:  # noqa: BLE001 - the last line of defence: our bug, told as 500
+            except Exception as error:  # noqa: BLE001 - a bug; abort the connection
                 log.error("s3.request.failed", error=repr(error), operation=record.operation)
                 status, record.error_code = 500, InternalError.code
                 connection.abort()
@@ -221,7 +221,7 @@ class S3App:
             # A read has certainly changed nothing, so it is safe to retry.
             is_read = wire.method in ("GET", "HEAD")
             failure = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
-        except Exception as error:  # noqa: BLE001 - our bug: the client gets a 500 with the request id
+        except Exception as error:  # noqa: BLE001 - a bug; answer 500 with the request id
             log.error(
                 "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
             )
@@ -309,7 +309,8 @@ class S3App:
             return
         if host_bucket(host, await self._other_domains()):
             raise ServiceUnavailable(
-                message="Other nodes serve this host as a bucket; this one was started without their --s3-domain.",
+                message="Other nodes serve this host as a bucket; this one was started without"
+                " their --s3-domain.",
                 close=True,
             )
 

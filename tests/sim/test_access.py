@@ -1,4 +1,4 @@
-"""Who may do what, changed over and over while nodes fail: whole nodes of the simulation, with the judge of the S3 port."""
+"""Access settings change repeatedly while simulated nodes fail, under the real authorization."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.node_sim.schedule import draw_faults, listening
 from tests.support.s3.requests import find_operation, make_head
 from tests.support.samples.catalog import PLAIN
 
-SECONDS: Final = 12.0  # of faults, on the virtual clock
+SECONDS: Final = 12.0  # duration of the faults, in virtual time
 ANSWER_S: Final = 40.0
 ROUNDS_MIN: Final = 5
 OWNER: Final = AccessKeyRecord(
@@ -51,7 +51,7 @@ Ask = Callable[[UseCases, CatalogSession], Coroutine[Any, Any, Any]]
 
 
 class FakeClient:
-    """The other end of a connection, and what the judge knows of the cluster."""
+    """Stands in for both the ``Client`` and the ``ClusterInfo`` of an authorization."""
 
     address = "10.0.0.1"
     scheme = "http"
@@ -67,7 +67,10 @@ class FakeClient:
 
 
 class Workload:
-    """An owner client opens the bucket, closes it, and then writes a secret; strangers client read and write all the time."""
+    """The owner makes the bucket public, makes it private, and then writes a secret.
+
+    Anonymous clients read and write throughout.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -77,7 +80,7 @@ class Workload:
         self.is_running = True
 
     def as_key(self, key: AccessKeyRecord, method: str, target: str, ask: Ask):
-        """``ask`` as the S3 port runs it for a request of ``key``."""
+        """Wrap ``ask`` so that it runs in the session of an S3 request signed with ``key``."""
 
         async def authorized(cases: UseCases) -> object:
             client = FakeClient()
@@ -93,7 +96,7 @@ class Workload:
 
     # --- the owner ----------------------------------------------------------------------------------
     def until_success(self, method: str, target: str, ask: Ask) -> Any:
-        """Again and again, through any gateway, until it is answered with success."""
+        """Retry the request through random gateways until it succeeds."""
         world = self.cluster.world
         while True:
             assert world.wait_for(lambda: bool(self.cluster.serving()), ANSWER_S)
@@ -123,7 +126,7 @@ class Workload:
         return found.data
 
     def run_round(self) -> None:
-        """What is written between closing and opening again is the owner's alone."""
+        """Check that no other client overwrites an object while the bucket is private."""
         secret = b"secret %d" % self.rounds
         self.write(b"for all")
         self.configure(BucketSetting.POLICY, POLICY)
@@ -132,10 +135,10 @@ class Workload:
         self.write(secret)
         for _ in range(3):
             self.cluster.world.run_for(0.05)
-            assert self.read() == secret, "written by somebody client may not any more"
+            assert self.read() == secret, "overwritten under a revoked grant"
         self.rounds += 1
 
-    # --- strangers ------------------------------------------------------------------------------------
+    # --- anonymous clients ------------------------------------------------------------------------
     def send_anonymous_requests(self) -> None:
         world = self.cluster.world
         if self.is_running:
@@ -175,7 +178,7 @@ def put(key: AccessKeyId, data: bytes) -> Ask:
 
 @pytest.mark.parametrize("seed", range(2))
 def test_access_changes_at_one_moment_for_all_nodes(seed: int) -> None:
-    """P2 for permissions: nothing that is written after a grant was taken back is shown by it, or overwritten."""
+    """P2 for permissions: a revoked grant can neither read nor overwrite a later write."""
     cluster = Cluster(seed, gateways=1)
     try:
         with listening(cluster):

@@ -1,4 +1,4 @@
-"""Clients that retry conditional writes through any node while nodes fail and answers are lost."""
+"""Clients retry conditional writes through any node while nodes fail and responses are lost."""
 
 import hashlib
 

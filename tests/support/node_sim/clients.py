@@ -1,4 +1,4 @@
-"""Clients over all gateways: a mixed load of unique values, recorded as a history that the checkers judge."""
+"""Simulated clients that send a mixed load of unique values and record it for the checkers."""
 
 from __future__ import annotations
 
@@ -42,10 +42,11 @@ if TYPE_CHECKING:
 BUCKET: Final = "bucket"
 SIZES: Final = (0, 100, 100, 3_000, 3_000, 17_000, 17_000, 17_000, 40_000)  # inline, and blobs
 _LARGE: Final = 1_200_000  # two blocks
-# Then a fresh key: the checker's cost grows with what is pending on one key.
+# A key is then replaced, because the checker's cost grows with the pending operations on a key.
 _OPS_PER_KEY: Final = 120
 _UNKNOWN_PER_KEY: Final = 8
-_PATIENCE_S: Final = 0.5  # then a client goes on under a new name, its operation pending
+# After this time a client leaves its operation pending and continues under a new name.
+_CLIENT_TIMEOUT_S: Final = 0.5
 _READ_ATTEMPTS: Final = 3
 HEADERS: Final = StoredHeaders(content_type="application/octet-stream")
 ANSWERS: Final = {
@@ -55,9 +56,9 @@ ANSWERS: Final = {
 }
 
 
-@lru_cache(maxsize=256)  # each read makes it again, to compare
+@lru_cache(maxsize=256)  # each read regenerates the body to compare it
 def body_of(number: int, size: int) -> bytes:
-    """Bytes that can only come from this op."""
+    """Return bytes that only this operation writes."""
     if size == 0:
         return b""
     return number.to_bytes(8, "big") + random.Random(number).randbytes(size - 8)
@@ -67,7 +68,7 @@ def etag_of(data: bytes) -> str:
     return hashlib.md5(data).hexdigest()
 
 
-Content = tuple[tuple[int, int], ...]  # of an object: what ``body_of`` makes each of its parts from
+Content = tuple[tuple[int, int], ...]  # the ``body_of`` arguments of each part of an object
 
 
 def bytes_of(content: Content) -> bytes:
@@ -75,7 +76,7 @@ def bytes_of(content: Content) -> bytes:
 
 
 class Body:
-    """``UploadBody`` as a client sends it, with pauses between the chunks."""
+    """An ``UploadBody`` that pauses between its chunks, as a client does."""
 
     def __init__(self, data: bytes, pause_s: float, *, tells_length: bool) -> None:
         self.expected_bytes = len(data) if tells_length else None
@@ -101,7 +102,7 @@ class Body:
 
 @dataclass(slots=True)
 class Group:
-    """A few keys that LIST and copy join; replaced by a fresh one when it has served enough."""
+    """A few keys that listings and copies span. A group is replaced after enough operations."""
 
     prefix: str
     keys: tuple[str, ...]
@@ -111,12 +112,12 @@ class Group:
 
 
 class Clients:
-    """``count`` clients, each with one operation at a time at some gateway."""
+    """``count`` clients, each of which runs one operation at a time on some gateway."""
 
     def __init__(self, cluster: Cluster, *, count: int, pause_s: float) -> None:
         self.recorder = Recorder(cluster.world)
         self.contents: dict[str, Content] = {}  # by ETag
-        self._versions: list[tuple[Target, str]] = []  # with their ETags, where the bucket has any
+        self._versions: list[tuple[Target, str]] = []  # with their ETags; versioned buckets only
         self.is_on = True
         self._cluster = cluster
         self._world = cluster.world
@@ -126,12 +127,12 @@ class Clients:
         self.add(count)
 
     def add(self, count: int) -> None:
-        """So many more clients."""
+        """Start more clients."""
         for _ in range(count):
-            self._rest()
+            self._pause()
 
     def use(self, names: Iterable[str]) -> None:
-        """Ask the gateways of these machines only, from the next operation on."""
+        """Send later operations only to the gateways of these machines."""
         self._names = frozenset(names)
 
     def _fresh(self, at: int) -> Group:
@@ -140,16 +141,16 @@ class Clients:
 
     @property
     def acknowledged(self) -> int:
-        """Writes that were answered, and not with an error of the server."""
+        """The writes that got a response other than a server error."""
         return self._world.counts["write_ok"]
 
     def gateway(self, draw: random.Random) -> SimGateway | None:
-        """One that may be asked now."""
+        """Pick a gateway that can take a request now."""
         found = [one for one in self._cluster.serving() if one.machine.name in self._names]
         return draw.choice(found) if found else None
 
-    # --- one client -----------------------------------------------------------------------------------
-    def _rest(self) -> None:
+    # --- one client -------------------------------------------------------------------------------
+    def _pause(self) -> None:
         self._world.at(self._world.load.expovariate(1 / self._pause_s), self._next)
 
     def _next(self) -> None:
@@ -158,7 +159,7 @@ class Clients:
         load = self._world.load
         gateway = self.gateway(load)
         if gateway is None:
-            self._rest()
+            self._pause()
             return
         at = load.randrange(len(self._groups))
         group = self._groups[at]
@@ -175,7 +176,7 @@ class Clients:
             nonlocal goes_on
             if not goes_on:
                 goes_on = True
-                self._rest()
+                self._pause()
 
         def ended(outcome: str, done: Sequence[Op]) -> None:
             group.unknown += outcome == "unknown"
@@ -188,11 +189,13 @@ class Clients:
         async def one() -> Sequence[Op]:
             return [await work()]
 
-        self._world.at(_PATIENCE_S, go_on)
+        self._world.at(_CLIENT_TIMEOUT_S, go_on)
         self.recorder.attempt(gateway, [op], one, ended)
 
     def read_through(self, gateways: Sequence[SimGateway]) -> set[str]:
-        """Read every key that was ever named through each of ``gateways``; the set holds what is not read yet."""
+        """Read every key ever used through each of ``gateways``. The set holds the pending
+        reads.
+        """
         left: set[str] = set()
         for gateway in gateways:
             for key in self.recorder.named_keys():
@@ -210,7 +213,7 @@ class Clients:
         self.read(gateway, key, ended)
 
     def read(self, gateway: SimGateway, key: str, ended: Ended) -> None:
-        """GET ``key``, all of it."""
+        """GET the whole of ``key``."""
         op, cases, target = self.read_op(key, gateway)
 
         async def work() -> Sequence[Op]:
@@ -218,9 +221,9 @@ class Clients:
 
         self.recorder.attempt(gateway, [op], work, ended)
 
-    # --- operations -----------------------------------------------------------------------------------
+    # --- operations -------------------------------------------------------------------------------
     def read_op(self, key: str, gateway: SimGateway) -> tuple[Op, UseCases, Target]:
-        """A GET; other operations are made of it."""
+        """Create the record of a GET. The records of other operations are derived from it."""
         op = Op(
             id=self.recorder.number(),
             kind=Kind.GET,
@@ -259,7 +262,7 @@ class Clients:
             op = replace(op, kind=Kind.CONDITIONAL_DELETE, condition=condition)
             return op, lambda: self._delete(cases, op, target)
         op = replace(op, kind=Kind.PUT)
-        if draw < 0.67 and len(group.keys) == 1:  # a copy of it would have another ETag
+        if draw < 0.67 and len(group.keys) == 1:  # a copy would have another ETag
             content = tuple(self._piece() for _ in range(load.randint(1, 3)))
             md5s = b"".join([hashlib.md5(body_of(*piece)).digest() for piece in content])
             op = replace(op, value=f"{etag_of(md5s)}-{len(content)}")
@@ -276,7 +279,7 @@ class Clients:
         return op, lambda: self._put(cases, op, target, body)
 
     def _piece(self) -> tuple[int, int]:
-        """Bytes of their own, for a part."""
+        """Return unique bytes for a part."""
         return self.recorder.number(), self._world.load.choice(SIZES)
 
     def _body(self, piece: tuple[int, int]) -> Body:
@@ -301,15 +304,15 @@ class Clients:
         )
 
     def _written(self, op: Op, target: Target, result: Result) -> Op:
-        """As ``written`` of the module; a version that it made is looked at later."""
+        """Like the function ``written``, and also remember a new version for a later read."""
         if isinstance(result, Stored) and result.etag != op.value:
             self._cluster.watch.fail("P5", f"{op.key} is stored as {result.etag}, not {op.value}")
         if isinstance(result, Stored) and result.version is not None:
             self._versions.append((target._replace(version=result.version), result.etag))
         return written(op, result)
 
-    async def _look_back(self, cases: UseCases) -> None:
-        """P1, P7: a version that was acknowledged is what it was, whatever was written since."""
+    async def _read_old_version(self, cases: UseCases) -> None:
+        """P1, P7: an acknowledged version keeps its content, whatever was written since."""
         target, etag = self._world.load.choice(self._versions)
         found = await cases.reader.find(cases.sessions.internal(), target, with_body=True)
         self._world.count("version_read")
@@ -343,9 +346,9 @@ class Clients:
         return replace(op, answer=result.etag, position=(result.commit_index, 0))
 
     async def _upload(self, cases: UseCases, op: Op, target: Target, content: Content) -> Op:
-        """Create, parts in any order, complete: the object changes with the last of them.
+        """Create an upload, send its parts in random order, and complete it.
 
-        Perhaps a part comes twice, and perhaps one that the object does not use.
+        A part may be sent twice, and one may be left out of the object.
         """
         request = CreateUploadRequest(target, HEADERS, None, composite=False)
         created = await cases.uploads.create(cases.sessions.internal(), request)
@@ -403,10 +406,11 @@ class Clients:
         return start, self._world.load.randint(start + 1, size)
 
     async def _get(self, cases: UseCases, op: Op, target: Target, *, is_whole: bool) -> Op:
-        """As the S3 handler: gone everywhere is damage only if the key still names the same version."""
+        """Read as the S3 handler does: missing replicas are an error only for a current version."""
         if self._versions and not is_whole:
-            with suppress(Corruption):  # no copy can be reached: the key's own read judges that
-                await self._look_back(cases)
+            # No replica is reachable. The read of the key itself checks that case.
+            with suppress(Corruption):
+                await self._read_old_version(cases)
         lost_index = -1
         for _ in range(_READ_ATTEMPTS):
             session = cases.sessions.internal()
@@ -417,7 +421,7 @@ class Clients:
             if isinstance(found, Rejection):
                 raise Refused(str(found))
             record = found.record
-            if record.is_marker:  # as the S3 handler: a delete marker is no object
+            if record.is_marker:  # the S3 handler answers 404 here
                 return replace(op, position=position)
             if found.holders and not any(op.node.startswith(one.node[:2]) for one in found.holders):
                 self._world.count("read_elsewhere")
@@ -447,7 +451,7 @@ class Clients:
 
 
 def written(op: Op, result: Result) -> Op:
-    """What a write's answer says. Raises: Refused."""
+    """Return ``op`` with the result of its write. Raises: Refused."""
     if isinstance(result, Rejection):
         answer = ANSWERS.get(result)
         if answer is None:

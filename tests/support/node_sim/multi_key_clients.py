@@ -1,4 +1,4 @@
-"""Clients whose requests are about more than one key: deletes in batches, whole listings, uploads that somebody aborts."""
+"""Simulated clients for batch deletes, paged listings, and uploads that race with an abort."""
 
 from __future__ import annotations
 
@@ -33,29 +33,31 @@ if TYPE_CHECKING:
     from tests.support.raft_sim.world import World
 
 _KEY: Final = AccessKeyId("AKROOT")
-# UTF-8 orders them as they stand here, UTF-16 does not; some lie between the keys of other clients.
-_SHELF: Final = ("a", "a/b", "a0", "g000003.", "g9", "é", "\uffee", "\U0001f600")
-_UNKNOWN_MAX: Final = 12  # then fresh keys: the checker's cost grows with what is pending
+# These keys are in UTF-8 order, which differs from UTF-16 order. Some sort between the keys of
+# other clients.
+_BATCH_KEYS: Final = ("a", "a/b", "a0", "g000003.", "g9", "é", "\uffee", "\U0001f600")
+# The keys are then replaced, because the checker's cost grows with pending operations.
+_UNKNOWN_MAX: Final = 12
 _UPLOADS_PER_KEY: Final = 4
 
 
 class Visitors:
-    """One client of each kind, beside ``clients``, and until these stop."""
+    """One client of each kind. They run alongside ``clients`` and stop with them."""
 
     def __init__(self, clients: Clients, world: World) -> None:
         self._clients = clients
         self._recorder = clients.recorder
         self._world = world
         self._draw = Random(f"{world.seed}/visitors")
-        self._shelf: tuple[str, ...] = _SHELF
+        self._shelf: tuple[str, ...] = _BATCH_KEYS
         self._shelf_unknown = 0
         self._uploads = 0
         self._upload_key = ""
-        for turn in (self._keep, self._walk, self._race):
+        for turn in (self._write_or_delete, self._walk, self._race):
             self._later(turn)
 
     def _later(self, turn: Callable[[SimGateway], None], mean_s: float = 0.4) -> None:
-        """Take ``turn`` after a while, as soon as any gateway may be asked."""
+        """Run ``turn`` after a delay, as soon as a gateway is available."""
 
         def look() -> None:
             if not self._clients.is_on:
@@ -72,16 +74,18 @@ class Visitors:
         op, cases, target = self._clients.read_op(key, gateway)
         return replace(op, kind=kind), cases, target
 
-    # --- keys that are put one by one, and deleted together -------------------------------------------
-    def _keep(self, gateway: SimGateway) -> None:
+    # --- keys that are written singly and deleted in a batch --------------------------------------
+    def _write_or_delete(self, gateway: SimGateway) -> None:
         if self._shelf_unknown > _UNKNOWN_MAX:
-            self._shelf = tuple(f"{key}{self._recorder.number()}" for key in _SHELF)
+            self._shelf = tuple(f"{key}{self._recorder.number()}" for key in _BATCH_KEYS)
             self._shelf_unknown = 0
-        ops, work = self._put(gateway) if self._draw.random() < 0.75 else self._sweep(gateway)
+        ops, work = (
+            self._put(gateway) if self._draw.random() < 0.75 else self._delete_batch(gateway)
+        )
 
         def ended(outcome: str, _: Sequence[Op]) -> None:
             self._shelf_unknown += outcome == "unknown"
-            self._later(self._keep, 0.2)
+            self._later(self._write_or_delete, 0.2)
 
         self._recorder.attempt(gateway, ops, work, ended)
 
@@ -104,8 +108,10 @@ class Visitors:
 
         return [op], work
 
-    def _sweep(self, gateway: SimGateway) -> tuple[Sequence[Op], Work]:
-        """DeleteObjects: one answer for each key, each true (P5); some only if they hold what they never held."""
+    def _delete_batch(self, gateway: SimGateway) -> tuple[Sequence[Op], Work]:
+        """P5: DeleteObjects reports a true result for each key. Some ETag conditions never
+        match.
+        """
         ops, entries = [], []
         for key in self._draw.sample(self._shelf, self._draw.randint(1, 5)):
             op, cases, _ = self._new(gateway, Kind.DELETE, key)
@@ -131,13 +137,13 @@ class Visitors:
 
         return ops, work
 
-    # --- listings, page by page through any gateway ---------------------------------------------------
+    # --- listings, with each page from any gateway ------------------------------------------------
     def _walk(self, gateway: SimGateway) -> None:
         self._world.count("walk")
         self._next_page(gateway, [], self._draw.choice([1, 2, 3, 7]))
 
     def _next_page(self, gateway: SimGateway, walk: list[Page], size: int) -> None:
-        """Ask for the page after those of ``walk``, as often as it takes."""
+        """Request the next page of ``walk``, and retry until it arrives."""
         called, found = self._world.now, list[Page]()
         after = "" if not walk else walk[-1].last or ""
         cases = gateway.cases
@@ -185,9 +191,9 @@ class Visitors:
 
         self._recorder.attempt(gateway, [], work, ended)
 
-    # --- uploads that one client completes while another aborts ---------------------------------------
+    # --- uploads that one client completes while another aborts -----------------------------------
     def _race(self, gateway: SimGateway) -> None:
-        """All parts are there; then a Complete and an Abort, in any order, perhaps at once."""
+        """Upload all parts, then send a Complete and an Abort in random order or concurrently."""
         if self._uploads % _UPLOADS_PER_KEY == 0:
             self._upload_key = f"u{self._recorder.number():06d}"
         self._uploads += 1
@@ -286,7 +292,7 @@ class Visitors:
         self._recorder.attempt(gateway, [op], work, ended)
 
     def _look_up(self, gateway: SimGateway, target: Target, upload: UploadId) -> None:
-        """ListParts: an upload that is over has none, whoever ended it."""
+        """Check with ListParts that a completed or aborted upload no longer exists."""
         op, cases, _ = self._new(gateway, Kind.PARTS, "")
         op = replace(op, upload=upload.hex())
 

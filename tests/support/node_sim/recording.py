@@ -1,4 +1,4 @@
-"""Attempts at gateways, written down as the history that the checkers judge."""
+"""Runs operations on simulated gateways, and records them as a history for the checkers."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ if TYPE_CHECKING:
     from tests.support.node_sim.processes import SimGateway
     from tests.support.raft_sim.world import World
 
-_DEADLINE_S: Final = 14.0  # above the server's own commit deadline, so that it answers by itself
+_DEADLINE_S: Final = 14.0  # longer than the commit deadline, so the server responds first
 
 Work = Callable[[], Coroutine[Any, Any, Sequence[Op]]]
-Ended = Callable[[str, Sequence[Op]], None]  # the outcome; if it is "ok", what was answered
+# Called with the outcome and, if that is "ok", the answered operations.
+Ended = Callable[[str, Sequence[Op]], None]
 
 
 class Refused(Exception):
-    """An answer that says nothing about a key, and that nothing was done."""
+    """A response that reveals nothing about a key, for a request that had no effect."""
 
 
 class Recorder:
@@ -31,28 +32,31 @@ class Recorder:
     def __init__(self, world: World) -> None:
         self.ops: list[Op] = []
         self.pages: list[Page] = []
-        self.wrong: list[str] = []  # answers that no client may get, with their promise
+        self.wrong: list[str] = []  # invalid responses, each with the promise that it breaks
         self._pending: dict[int, Sequence[Op]] = {}
         self._world = world
         self._numbers = 0
 
     def number(self) -> int:
-        """A new one, for an operation or for bytes that only it writes."""
+        """Return a new number for an operation, or for the unique bytes that it writes."""
         self._numbers += 1
         return self._numbers
 
     def named_keys(self) -> list[str]:
-        """Every key that any operation named, in order."""
+        """Return every key that an operation has used, in order."""
         ops = [*self.ops, *(op for ops in self._pending.values() for op in ops)]
         return sorted({key for op in ops for key in (op.key, *op.keys) if key})
 
     def history(self) -> list[Op]:
-        """Every operation so far; one that has no answer yet may have taken effect."""
+        """Return all operations so far. An unanswered operation may have taken effect."""
         pending = [op for ops in self._pending.values() for op in ops]
         return [*self.ops, *pending, *reads(self.pages, self.named_keys())]
 
     def attempt(self, gateway: SimGateway, ops: Sequence[Op], work: Work, ended: Ended) -> None:
-        """Do ``work`` once at ``gateway``. It does all of ``ops`` and returns them answered, without those refused."""
+        """Run ``work`` once on ``gateway``.
+
+        ``work`` performs ``ops`` and returns them with their results, omitting the refused ones.
+        """
         loop, name = gateway.loop, self.number()
         is_over = False
 

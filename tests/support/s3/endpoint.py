@@ -1,7 +1,8 @@
-"""One S3 endpoint without Raft, for tests of the S3 protocol: the real app over real sockets, a real catalog
-store, real blob files; only the link is replaced, by one that applies each command at once.
+"""An S3 endpoint without Raft, for tests of the S3 protocol.
 
-Runs in a thread of its own with its own loop, so that tests stay plain blocking code.
+The app, sockets, catalog store and blob files are real. Only the link to the core is replaced, by
+one that applies each command at once. The endpoint has its own thread and event loop, so tests can
+be plain blocking code.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ OWNER_ID = "0a" * 32
 
 
 def formation(region: str = "us-east-1") -> FormationRecord:
-    """A cluster of one."""
+    """Return the formation record of a single-node cluster."""
     member = Member(
         node=NODE,
         name="n1",
@@ -81,7 +82,7 @@ def formation(region: str = "us-east-1") -> FormationRecord:
 
 
 class StoreViews:
-    """``CatalogReader`` over the writer's own environment: LMDB opens one only once in a process."""
+    """A ``CatalogReader`` on the writer's LMDB environment, which a process can open only once."""
 
     def __init__(self, store: CatalogStore) -> None:
         self._store = store
@@ -94,9 +95,10 @@ class StoreViews:
 
 
 class DirectLink:
-    """``CoreLink`` without a core: a command is one log entry, applied at once.
+    """A ``CoreLink`` without a core. Each command is one log entry and is applied at once.
 
-    ``fail_barriers`` and ``fail_proposals`` make the next calls fail as a cluster without majority would.
+    ``fail_barriers`` and ``fail_proposals`` make the next calls fail as they would without a
+    quorum.
     """
 
     def __init__(self, store: CatalogStore) -> None:
@@ -165,7 +167,7 @@ class DirectLink:
 
 @dataclass
 class Endpoint:
-    """A running endpoint and the parts of it that tests reach into."""
+    """A running endpoint, with the internals that tests inspect."""
 
     host: str
     port: int
@@ -178,12 +180,12 @@ class Endpoint:
     loop: asyncio.AbstractEventLoop
 
     def client(self) -> RawClient:
-        """A new connection to it."""
+        """Open a new connection to the endpoint."""
         credentials = Credentials(access_key=ACCESS_KEY, secret_key=SECRET_KEY)
         return RawClient(self.host, self.port, credentials)
 
     def blob_files(self) -> list[Path]:
-        """Every file of a blob, whole or on its way."""
+        """Return all blob files, complete or partial."""
         found = (self.data / "blobs").rglob("*")
         return [path for path in found if path.is_file() and not path.name.endswith("lock")]
 
@@ -193,7 +195,7 @@ class Endpoint:
         return any(each.is_reading_body and each.deadline is not None for each in connections)
 
     def expire_deadlines(self) -> None:
-        """As if every wait on a client had just reached its deadline."""
+        """Make every wait for a client time out now."""
 
         def expire() -> None:
             for connection in self.server.connections():
@@ -216,9 +218,9 @@ def serve(
     is_open: bool = True,
     trusted_proxies: Sequence[str] = (),
 ) -> Iterator[Endpoint]:
-    """An endpoint over a fresh catalog in ``data``."""
+    """Run an endpoint on a new catalog in ``data``."""
     settings = settings or S3Settings()
-    log.configure(level="warning")  # a line per request would only hide what tests look for
+    log.configure(level="warning")  # request lines would bury the events that tests check
     started: list[Endpoint] = []
     ready = threading.Event()
     stop: list[asyncio.Event] = []
@@ -245,7 +247,7 @@ def serve(
 
 
 class _Parts:
-    """Builds an endpoint as ``sos.node.gateway`` does, and takes it down."""
+    """Builds an endpoint as a gateway does, and shuts it down."""
 
     def __init__(
         self,

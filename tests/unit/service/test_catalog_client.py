@@ -1,4 +1,4 @@
-"""Reads after one barrier share one view, which never outlives the turn of the loop (design 6)."""
+"""Tests of catalog reads: shared views, read repair, and the bucket service on a real store."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from tests.support.samples.catalog import (
 
 
 class CountingView:
-    """A view that knows whether it is open."""
+    """A view that records whether it is open."""
 
     generation = 1
 
@@ -78,8 +78,8 @@ class Reader:
         return cast(View, self.views[-1])
 
 
-class OneRound:
-    """A link whose waiters are all released by one answer."""
+class OneBarrierLink:
+    """A link whose barrier releases all waiting reads at once."""
 
     state = SimpleNamespace(generation=1)
 
@@ -104,11 +104,11 @@ def index_of(view: Any) -> int:
     return index
 
 
-def test_reads_of_one_round_share_a_view_that_ends_with_the_turn() -> None:
-    """P2: a read is answered from a view that was opened after its own barrier, and none pins old pages."""
+def test_reads_of_one_barrier_share_a_short_lived_view() -> None:
+    """P2: a read uses a view opened after its own barrier, and no view pins old pages."""
 
     async def scenario() -> None:
-        reader, link = Reader(), OneRound(7)
+        reader, link = Reader(), OneBarrierLink(7)
         access = CatalogAccess(cast(Any, link), reader)
         reads = [asyncio.ensure_future(access.read(index_of)) for _ in range(3)]
         await asyncio.sleep(0)
@@ -119,7 +119,7 @@ def test_reads_of_one_round_share_a_view_that_ends_with_the_turn() -> None:
         await asyncio.sleep(0)
         assert not reader.views[0].is_open
 
-        later = access.link = cast(Any, OneRound(9))
+        later = access.link = cast(Any, OneBarrierLink(9))
         later.release()
         assert await access.read(index_of) == 9
         assert len(reader.views) == 2
@@ -127,14 +127,14 @@ def test_reads_of_one_round_share_a_view_that_ends_with_the_turn() -> None:
     asyncio.run(scenario())
 
 
-def test_rounds_within_one_turn_never_hold_two_views() -> None:
-    """Scenario 67: requests that never wait must not use up the reader slots of the catalog."""
+def test_consecutive_barriers_never_hold_two_views() -> None:
+    """Requests that never yield must not use up the catalog's reader slots."""
 
     async def scenario() -> None:
         reader = Reader()
         access = CatalogAccess(cast(Any, None), reader)
         for number in range(5):
-            link = access.link = cast(Any, OneRound(number))
+            link = access.link = cast(Any, OneBarrierLink(number))
             link.release()
             assert await access.read(index_of) == number
             assert [view.is_open for view in reader.views].count(True) <= 1
@@ -142,11 +142,11 @@ def test_rounds_within_one_turn_never_hold_two_views() -> None:
     asyncio.run(scenario())
 
 
-def test_a_read_that_fails_ends_the_view_for_the_others() -> None:
-    """A damaged row ends its transaction at once; the next read of the round opens a new one (design 11)."""
+def test_failed_read_closes_the_shared_view() -> None:
+    """A corrupt row closes the shared view, and the next read of the barrier opens a new one."""
 
     async def scenario() -> None:
-        reader, link = Reader(), OneRound(7)
+        reader, link = Reader(), OneBarrierLink(7)
         access = CatalogAccess(cast(Any, link), reader)
         link.release()
         with pytest.raises(Unavailable):
@@ -162,22 +162,24 @@ def _damaged(view: View) -> str:
     raise BadRow("row", b"key", b"value")
 
 
-def _asks_another(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
+def _read_with_fallback(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
     return access.look(_damaged, fallback=lambda: asyncio.sleep(takes_s, "answer"))
 
 
-def test_damage_is_reported_once_the_answers_under_way_have_come(
+def test_corrupt_row_is_reported_after_in_flight_responses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """P7: the report ends the node, and with it every request; one that another member never answers does not put it off."""
+    """P7: the report stops the node, so it waits for fallback reads, but not for a stuck one."""
 
     async def scenario() -> None:
-        link, reported = OneRound(7), asyncio.Event()
+        link, reported = OneBarrierLink(7), asyncio.Event()
         monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
         access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
-        never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
+        never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
 
-        await asyncio.gather(_asks_another(access, takes_s=0), _asks_another(access, takes_s=0.04))
+        await asyncio.gather(
+            _read_with_fallback(access, takes_s=0), _read_with_fallback(access, takes_s=0.04)
+        )
 
         assert not reported.is_set()
         await asyncio.wait_for(reported.wait(), 30)
@@ -186,19 +188,19 @@ def test_damage_is_reported_once_the_answers_under_way_have_come(
     asyncio.run(scenario())
 
 
-def test_damage_that_reads_may_miss_waits_for_nobody() -> None:
-    """P7: beside a row that is out of place others may be old, each with a sound checksum."""
+def test_structural_corruption_is_reported_without_draining() -> None:
+    """P7: next to a misplaced row, other rows may be stale despite valid checksums."""
 
     def misplaced(view: View) -> str:
         raise Corruption("page")
 
     async def scenario() -> None:
-        link = OneRound(7)
+        link = OneBarrierLink(7)
         access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
-        never = asyncio.ensure_future(_asks_another(access, takes_s=inf))
+        never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
 
         await access.look(misplaced, fallback=lambda: asyncio.sleep(0, "answer"))
-        await _asks_another(access, takes_s=0.04)
+        await _read_with_fallback(access, takes_s=0.04)
 
         assert link.damage == ["page"]
         never.cancel()
@@ -207,14 +209,14 @@ def test_damage_that_reads_may_miss_waits_for_nobody() -> None:
 
 
 class RestoringLink(DirectLink):
-    """Puts a row back, as the core does."""
+    """Restores a row, as the core does."""
 
     def restore_row(self, row_key: bytes, original: bytes) -> None:
         self._store.restore_row(row_key, original)
 
 
-def test_reads_that_wait_for_a_rotten_body_hold_no_reader_slot(tmp_path: Path) -> None:
-    """Scenario 47: with a slow member, the GETs of one object took all slots, and the node served nobody."""
+def test_reads_waiting_for_a_repair_hold_no_reader_slot(tmp_path: Path) -> None:
+    """With a slow peer, GETs of one corrupt object could otherwise take every reader slot."""
     store, body = CatalogStore.create(tmp_path / "catalog", formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
     write_over(store.file, body, b"round")
@@ -233,7 +235,7 @@ def test_reads_that_wait_for_a_rotten_body_hold_no_reader_slot(tmp_path: Path) -
 
 
 class LateLink(RestoringLink):
-    """Finds no majority at first, and keeps what it is told of damage."""
+    """Fails the first barriers, and records corruption reports."""
 
     def __init__(self, store: CatalogStore, refusals: int) -> None:
         super().__init__(store)
@@ -250,11 +252,11 @@ class LateLink(RestoringLink):
         self.damage.append(text)
 
 
-@pytest.mark.parametrize(("silences", "is_put_back"), [(5, True), (1000, False)])
-def test_what_a_start_found_rotten_is_damage_only_if_a_serving_cluster_cannot_help(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, silences: int, *, is_put_back: bool
+@pytest.mark.parametrize(("peer_failures", "is_repaired"), [(5, True), (1000, False)])
+def test_corrupt_body_found_at_startup_is_reported_only_if_no_peer_has_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peer_failures: int, *, is_repaired: bool
 ) -> None:
-    """However long there is no majority; and the member that has the body may come after the others."""
+    """The repair outlasts a missing quorum, and a peer with the body that starts late."""
     monkeypatch.setattr("sos.workers.inline_repair._AGAIN_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
@@ -263,20 +265,20 @@ def test_what_a_start_found_rotten_is_damage_only_if_a_serving_cluster_cannot_he
     link, asked = LateLink(store, refusals=100), count()
 
     async def find_original(bad: BadRow) -> bytes:
-        if link.refusals or next(asked) < silences:
+        if link.refusals or next(asked) < peer_failures:
             raise Unavailable("no member answered")
         return bad.value.replace(b"round", b"sound")
 
     access = CatalogAccess(link, StoreViews(store), find_original=find_original)
     asyncio.run(put_back_rotten(access, tmp_path))
 
-    assert (not link.damage, not (tmp_path / "rotten").exists()) == (is_put_back, is_put_back)
+    assert (not link.damage, not (tmp_path / "rotten").exists()) == (is_repaired, is_repaired)
 
 
-def test_rotten_bodies_are_put_back_after_a_shortage_of_memory(
+def test_inline_repair_continues_after_a_memory_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody awaits that task: it ended without a word, and the mark stayed."""
+    """Nothing awaits the repair task, so an uncaught MemoryError would end it silently."""
     monkeypatch.setattr("sos.workers.inline_repair._AGAIN_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
@@ -296,7 +298,7 @@ def test_rotten_bodies_are_put_back_after_a_shortage_of_memory(
 
 
 class BusyLink(DirectLink):
-    """Behind every barrier two keys are written again, in one entry."""
+    """Overwrites two keys in one log entry before every barrier."""
 
     def __init__(self, store: CatalogStore) -> None:
         super().__init__(store)
@@ -310,7 +312,7 @@ class BusyLink(DirectLink):
 
 
 def test_a_page_is_of_one_moment(tmp_path: Path) -> None:
-    """P6: all keys of a page are those of one state, however much is written meanwhile."""
+    """P6: all keys of a page come from one state, despite concurrent writes."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
     session = SessionFactory(CatalogAccess(BusyLink(store), StoreViews(store))).internal()
     buckets = BucketService(ManualClock())
@@ -326,7 +328,7 @@ def test_a_page_is_of_one_moment(tmp_path: Path) -> None:
 
 
 def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
-    """Only those that were asked for; an id that begins as that of an account has its number, and is nobody's."""
+    """An id that shares only its prefix, and so its number, with an account is not found."""
     team, other, root = AccountId("0a" * 32), AccountId("0b" * 32), AccountId(formation().owner_id)
     store = CatalogStore.create(tmp_path / "catalog", formation())
     made = [CreateAccount(account=one, name=one[:2], created_ms=1) for one in (team, other)]
@@ -340,10 +342,10 @@ def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
     store.close()
 
 
-def test_only_a_bucket_that_goes_with_thousands_of_uploads_takes_a_new_level(
+def test_bucket_deletion_raises_the_level_only_with_thousands_of_uploads(
     tmp_path: Path,
 ) -> None:
-    """From then on there is no way back to an older release."""
+    """Raising the feature level prevents a downgrade, so it must happen only when needed."""
     store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
     upload = CreateUpload(
         access_key=ROOT,

@@ -1,4 +1,4 @@
-"""Remembered rows are never older than the view that answers (design 5.1, 6)."""
+"""Cached rows are never older than the view that answers the request."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ class FakeView:
         return BucketRecord(name=name, created_ms=1, object_count=0, size_bytes=0, bucket_id=1)
 
 
-def test_one_lookup_serves_while_the_catalog_stands_still() -> None:
-    """Reads of an unchanged catalog look hot rows up once; an absent bucket is remembered as well."""
+def test_rows_are_cached_while_the_catalog_is_unchanged() -> None:
+    """While the catalog is unchanged, each row is read once. Missing buckets are cached too."""
     lookups = Lookups()
     view = FakeView(5, enabled=True, has_bucket=False)
 
@@ -45,8 +45,8 @@ def test_one_lookup_serves_while_the_catalog_stands_still() -> None:
     assert view.count == 2
 
 
-def test_a_view_that_moved_is_looked_at_again() -> None:
-    """A revoked key and a deleted bucket are seen by the first view that holds the change."""
+def test_new_applied_index_invalidates_the_cache() -> None:
+    """The first view that contains a revocation or a bucket deletion shows it."""
     lookups = Lookups()
     before = cast("Any", FakeView(5, enabled=True, has_bucket=True))
     assert lookups.is_valid_key(before, KEY)
@@ -58,8 +58,8 @@ def test_a_view_that_moved_is_looked_at_again() -> None:
     assert lookups.bucket(after, "b") is None
 
 
-def test_an_installed_snapshot_is_another_catalog() -> None:
-    """Another generation at the same index is looked at again."""
+def test_installed_snapshot_invalidates_the_cache() -> None:
+    """A new generation at the same index invalidates the cache."""
     lookups = Lookups()
     assert lookups.is_valid_key(cast("Any", FakeView(5, enabled=True, has_bucket=True)), KEY)
 

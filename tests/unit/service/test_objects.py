@@ -1,4 +1,4 @@
-"""The order of effects around a write: what is dropped, what is kept, what is tried again (design 5)."""
+"""The order of effects in a write: when a blob is dropped, kept or written again."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class ScriptedLink:
 
 @dataclass
 class RecordingWriter:
-    """``BlobWriter`` that keeps what it is given."""
+    """A ``BlobWriter`` that records its writes and drops."""
 
     written: list[bytes] = field(default_factory=list)
     dropped: list[BlobId] = field(default_factory=list)
@@ -195,7 +195,7 @@ def put(services: Services, body: Body) -> Result:
 @pytest.mark.parametrize("announced", [True, False])
 @pytest.mark.parametrize("size", [0, 1, INLINE_BYTES_MAX])
 def test_small_bodies_travel_in_the_command(size: int, announced: bool) -> None:
-    """Up to INLINE_BYTES_MAX the command carries the bytes, and no file is written (design 5.2)."""
+    """Up to INLINE_BYTES_MAX, the command carries the bytes and no file is written."""
     link, writer = ScriptedLink(STORED), RecordingWriter()
     data = b"s" * size
 
@@ -216,7 +216,7 @@ def test_small_bodies_travel_in_the_command(size: int, announced: bool) -> None:
 
 @pytest.mark.parametrize("announced", [True, False])
 def test_large_bodies_are_durable_before_the_command_names_them(announced: bool) -> None:
-    """The command names a blob and the holders that made it durable (design 5.4)."""
+    """The command names the blob and the holders that made it durable."""
     link, writer = ScriptedLink(STORED), RecordingWriter()
 
     put(build(link, writer), Body(LARGE, announced=announced))
@@ -231,7 +231,7 @@ def test_large_bodies_are_durable_before_the_command_names_them(announced: bool)
 
 @pytest.mark.parametrize("size", [10, len(LARGE)])
 def test_a_body_that_fails_is_never_proposed(size: int) -> None:
-    """Nothing is committed before the body was verified to its end (s3.md 8)."""
+    """Nothing is proposed before the whole body is verified."""
     link, writer = ScriptedLink(), RecordingWriter()
 
     with pytest.raises(ValueError, match="digest"):
@@ -251,8 +251,10 @@ def test_a_body_that_fails_is_never_proposed(size: int) -> None:
         (OutcomeUnknown("deadline"), False),
     ],
 )
-def test_only_what_is_certainly_refused_is_dropped(answer: Result | Exception, drops: bool) -> None:
-    """After an unknown outcome the holders keep the blob: the sweep decides (design 5.6)."""
+def test_blob_is_dropped_only_after_a_certain_rejection(
+    answer: Result | Exception, drops: bool
+) -> None:
+    """After an unknown outcome the holders keep the blob, and garbage collection decides."""
     link, writer = ScriptedLink(answer), RecordingWriter()
     services = build(link, writer)
 
@@ -266,7 +268,7 @@ def test_only_what_is_certainly_refused_is_dropped(answer: Result | Exception, d
 
 
 def test_too_few_holders_write_the_bytes_again_as_another_blob() -> None:
-    """HOLDERS_TOO_FEW: more copies, a new command; the first blob is dropped (design 5.4)."""
+    """After HOLDERS_TOO_FEW, a new command names a new blob and the first blob is dropped."""
     link, writer = ScriptedLink(Rejection.HOLDERS_TOO_FEW, STORED), RecordingWriter()
 
     result = put(build(link, writer), Body(LARGE))
@@ -283,8 +285,8 @@ def test_too_few_holders_write_the_bytes_again_as_another_blob() -> None:
 
 
 @pytest.mark.parametrize("failure", [Unavailable("all away"), Corruption("all gone")])
-def test_bytes_that_cannot_be_read_again_are_a_definite_refusal(failure: Exception) -> None:
-    """The refusal was definite, so the client is told 503, and nothing stays behind."""
+def test_unreadable_blob_makes_the_retry_unavailable(failure: Exception) -> None:
+    """The rejection was certain, so the client gets a 503 and the blob is dropped."""
     link, writer = ScriptedLink(Rejection.HOLDERS_TOO_FEW), RecordingWriter()
     reader = ScriptedReader(failure=failure)
 
@@ -294,8 +296,8 @@ def test_bytes_that_cannot_be_read_again_are_a_definite_refusal(failure: Excepti
     assert writer.dropped == reader.asked
 
 
-def test_too_few_holders_again_and_again_end_in_a_refusal() -> None:
-    """A write does not go round for ever."""
+def test_repeated_holders_too_few_ends_in_a_rejection() -> None:
+    """The number of attempts is bounded, and every blob is dropped."""
     link, writer = ScriptedLink(*[Rejection.HOLDERS_TOO_FEW] * 9), RecordingWriter()
 
     result = put(build(link, writer), Body(LARGE))
@@ -350,7 +352,7 @@ def found(commit_index: int, data: bytes) -> Found:
 
 
 def test_a_copy_whose_source_changed_starts_over() -> None:
-    """Bytes read beforehand count only if apply still finds that source (s3.md 1.1.6)."""
+    """Bytes that were read beforehand count only if apply still finds that source version."""
     read: list[bytes] = []
 
     result, commands = copying(
@@ -363,8 +365,8 @@ def test_a_copy_whose_source_changed_starts_over() -> None:
     assert indexes == [3, 5]
 
 
-def test_a_gateway_that_dies_after_a_delete_has_deleted() -> None:
-    """Scenario 5 for DELETE: at ``delete.after_commit`` the answer is lost, and a plain retry is a success."""
+def test_delete_is_committed_even_if_its_response_is_lost() -> None:
+    """A failure at ``delete.after_commit`` loses the response, and a plain retry succeeds."""
     link = ScriptedLink(Done(), Done())
     services = build(link, RecordingWriter())
     session = services.sessions.internal()
@@ -374,7 +376,7 @@ def test_a_gateway_that_dies_after_a_delete_has_deleted() -> None:
             asyncio.run(services.objects.delete(session, TARGET, ALWAYS))
     finally:
         failpoints.arm(None, test_mode=False)
-    assert link.answers == [Done()]  # the command was committed before the point
+    assert link.answers == [Done()]  # committed before the failpoint
 
     assert asyncio.run(services.objects.delete(session, TARGET, ALWAYS)) == Done()
     assert [type(command) for command in link.commands] == [DeleteObject, DeleteObject]
