@@ -154,16 +154,20 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return InvalidAccessKeyId(subject.access_key)
         case Rejection.SELF_COPY_WITHOUT_CHANGE:
             return InvalidRequest(
-                message="This copy request is illegal because it is trying to copy an object to itself without"
-                " changing the object's metadata, storage class, website redirect location or encryption attributes."
+                message="This copy request is illegal because it is trying to copy an object to"
+                " itself without"
+                " changing the object's metadata, storage class, website redirect location or"
+                " encryption attributes."
             )
         case Rejection.SOURCE_TOO_LARGE:
             return InvalidRequest(
-                message="The specified copy source is larger than the maximum allowable size for a copy source: 5368709120"
+                message="The specified copy source is larger than the maximum allowable size for a"
+                " copy source: 5368709120"
             )
         case Rejection.SOURCE_IS_MARKER:
             return InvalidRequest(
-                message="The source of a copy request may not specifically refer to a delete marker by version id."
+                message="The source of a copy request may not specifically refer to a delete"
+                " marker by version id."
             )
         case Rejection.NO_SUCH_SOURCE_VERSION:
             return NoSuchVersion(subject.source_key, subject.version_id)
@@ -181,7 +185,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return InvalidRequest(message="Bucket is missing Object Lock Configuration")
         case Rejection.BUCKET_STATE:
             return InvalidBucketState(
-                message="An Object Lock configuration needs versioning: it cannot be suspended on this bucket,"
+                message="An Object Lock configuration needs versioning: it cannot be suspended on"
+                " this bucket,"
                 " or has to be enabled first."
             )
         case Rejection.RETENTION_IN_THE_PAST:
@@ -194,7 +199,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return InvalidArgument(
                 "x-amz-bypass-governance-retention",
                 "",
-                message="x-amz-bypass-governance-retention is only applicable to Object Lock enabled buckets."
+                message="x-amz-bypass-governance-retention is only applicable to Object Lock"
+                " enabled buckets."
                 " Leave the header out, or start SOS with --s3-compat minio.",
             )
         case Rejection.NO_SUCH_UPLOAD:
@@ -205,11 +211,13 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return InvalidRequest(message="Checksum Type mismatch occurred.")
         case Rejection.COMPLETE_TYPE_MISMATCH:
             return InvalidRequest(
-                message="The upload was created using another checksum type than x-amz-checksum-type says."
+                message="The upload was created using another checksum type than"
+                " x-amz-checksum-type says."
             )
         case Rejection.COMPLETE_SIZE_MISMATCH:
             return InvalidRequest(
-                message="The provided 'x-amz-mp-object-size' header does not match what was computed."
+                message="The provided 'x-amz-mp-object-size' header does not match what was"
+                " computed."
             )
         case Rejection.COMPLETE_CHECKSUM_MISMATCH:
             return BadDigest(

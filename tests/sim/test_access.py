@@ -94,7 +94,7 @@ class Workload:
 
         return authorized
 
-    # --- the owner ----------------------------------------------------------------------------------
+    # --- the owner ---
     def until_success(self, method: str, target: str, ask: Ask) -> Any:
         """Retry the request through random gateways until it succeeds."""
         world = self.cluster.world

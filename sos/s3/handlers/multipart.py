@@ -311,7 +311,8 @@ def _bad_span(operation: UploadPartCopy, size_bytes: int) -> S3Error:
     """Return the error for a copy range that exceeds the source or the maximum part size."""
     if operation.span is None:
         return InvalidRequest(
-            message="The specified copy source is larger than the maximum allowable size for a copy source:"
+            message="The specified copy source is larger than the maximum allowable size for a"
+            " copy source:"
             f" {OBJECT_BYTES_MAX}"
         )
     first, stop = operation.span
@@ -340,6 +341,7 @@ def _part_error(refused: PartRefused, parts: tuple[ListedPart, ...], upload: str
             )
         case PartFault.CHECKSUM_MISSING:
             return InvalidRequest(
-                message="The upload was created using a checksum. The complete request must include the checksum"
+                message="The upload was created using a checksum. The complete request must"
+                " include the checksum"
                 f" for each part. It was missing for part {refused.number} in the request."
             )
