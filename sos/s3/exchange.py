@@ -6,8 +6,6 @@ import base64
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from sos.s3.client import Client as Client  # moved
-
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence
 
@@ -15,6 +13,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.auth.sigv4 import Verified
+    from sos.s3.client import Client
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
     from sos.service.session import CatalogSession

@@ -30,7 +30,6 @@ from sos.s3.access.acl import (
 )
 from sos.s3.access.actions import (
     DELETE,
-    LIST,
     PUT,
     PUT_ACL,
     PUT_TAGGING,
@@ -53,6 +52,7 @@ from sos.s3.access.permissions import (
     find_grant,
     is_denied,
     may,
+    may_list_key,
     owner_of,
     stored_acl,
 )
@@ -70,7 +70,7 @@ from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Mapping
 
     from sos.base.clock import Clock
     from sos.catalog.schema.commands import Command, DeleteEntry
@@ -424,7 +424,7 @@ class RequestAuthorization:
             # applied.
             if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
                 is_allowed |= not is_denied(principal, rules, permission, context)
-            is_allowed = is_allowed and _may_list(principal, rules, permission.key, context)
+            is_allowed = is_allowed and may_list_key(principal, rules, permission.key, context)
         if not is_allowed and self._is_own_upload(view, bucket):
             is_allowed = not is_denied(principal, rules, permission, context)
         if not is_allowed:
@@ -496,32 +496,6 @@ class RequestAuthorization:
         }
 
 
-def _may_list(principal: Asker, rules: BucketRules, key: str, context: Mapping[str, str]) -> bool:
-    """Whether ``principal`` may send a listing that would show ``key``."""
-    permission = Want(LIST, rules.name)
-    if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
-        return may(principal, rules, permission, context)
-    # The request's own ?prefix= says nothing about the key.
-    common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
-    return any(
-        may(principal, rules, permission, common | listing) for listing in _listings_showing(key)
-    )
-
-
-def _listings_showing(key: str) -> Iterator[dict[str, str]]:
-    """Yield the condition keys of listings whose prefix is ``key`` or one of its folders."""
-    yield {}
-    parent = key[: key.rfind("/") + 1]
-    folders = [key[: at + 1] for at, character in enumerate(key) if character == "/"]
-    for prefix in dict.fromkeys((key, parent, "", *folders[:_FOLDERS_MAX])):
-        listing = {"s3:prefix": prefix, "s3:max-keys": "1"}
-        yield listing
-        if prefix in (key, parent):  # from higher up, a delimiter hides the key
-            yield listing | {"s3:delimiter": "/"}
-
-
-_LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
-_FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy
 _WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)
 WITH_SOURCE: Final = (ops.CopyObject, ops.UploadPartCopy)
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload

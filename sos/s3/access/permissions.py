@@ -22,7 +22,7 @@ from sos.s3.access.acl import (
     acl_allows,
     is_public,
 )
-from sos.s3.access.actions import OF_POLICY, Want
+from sos.s3.access.actions import LIST, OF_POLICY, Want
 from sos.s3.access.bucket_settings import (
     Ownership,
     PublicAccessBlock,
@@ -33,11 +33,15 @@ from sos.s3.access.policy import Effect, Policy, Question
 from sos.s3.errors import AccessDenied, MethodNotAllowed
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from sos.catalog.schema.model import ObjectRecord
     from sos.catalog.schema.results import ListedObject
     from sos.s3.errors import S3Error
+
+
+_LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
+_FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy
 
 
 class BucketRules(NamedTuple):
@@ -126,6 +130,32 @@ def _effect(
     effect = policy.evaluate(Question(principal.names, permission.action, resource, context))
     is_restricted = principal.account != rules.owner and rules.block.restrict and policy.is_public
     return None if effect is Effect.ALLOW and is_restricted else effect
+
+
+def may_list_key(
+    principal: Asker, rules: BucketRules, key: str, context: Mapping[str, str]
+) -> bool:
+    """Whether ``principal`` may send a listing that would show ``key``."""
+    permission = Want(LIST, rules.name)
+    if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
+        return may(principal, rules, permission, context)
+    # The request's own ?prefix= says nothing about the key.
+    common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
+    return any(
+        may(principal, rules, permission, common | listing) for listing in _listings_showing(key)
+    )
+
+
+def _listings_showing(key: str) -> Iterator[dict[str, str]]:
+    """Yield the condition keys of listings whose prefix is ``key`` or one of its folders."""
+    yield {}
+    parent = key[: key.rfind("/") + 1]
+    folders = [key[: at + 1] for at, character in enumerate(key) if character == "/"]
+    for prefix in dict.fromkeys((key, parent, "", *folders[:_FOLDERS_MAX])):
+        listing = {"s3:prefix": prefix, "s3:max-keys": "1"}
+        yield listing
+        if prefix in (key, parent):  # from higher up, a delimiter hides the key
+            yield listing | {"s3:delimiter": "/"}
 
 
 def denial_error(

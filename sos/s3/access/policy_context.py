@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import ObjectLock
     from sos.s3.access.actions import Want
     from sos.s3.access.permissions import Asker
+    from sos.s3.client import Client
     from sos.s3.documents.tagging import Tags
-    from sos.s3.exchange import Client
     from sos.s3.http.head import RequestHead
 
 SIGNED, PRESIGNED, FORM = "REST-HEADER", "REST-QUERY-STRING", "POST"  # s3:authType
