@@ -18,7 +18,7 @@ from sos.catalog.schema.model import AccessKeyId, Versioning
 from sos.catalog.schema.results import Done
 from sos.config.model import parse_address
 from sos.node.gateway import UseCases
-from sos.node.periodic import Rounds
+from sos.node.periodic import Reporter
 from sos.raft.epochs import next_epoch
 from sos.raft.members import MemberList
 from sos.raft.messages import encode_members
@@ -179,19 +179,19 @@ async def _keep_versions(cases: UseCases) -> object:
 def _levels(run: Run) -> set[int]:
     """What the catalogs demand of a build."""
     members = [machine.member for machine in run.cluster.machines.values()]
-    return {member.applied_level() for member in members if member is not None}
+    return {member.feature_gate.applied_level() for member in members if member is not None}
 
 
 def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is this build, and says that it is the first."""
-    report = Rounds.report
+    report = Reporter.report
 
-    def report_as_old(rounds: Rounds) -> None:
-        level = features.FIRST if rounds._member is old.member else features.LEVEL
+    def report_as_old(reporter: Reporter) -> None:
+        level = features.FIRST if reporter.member is old.member else features.LEVEL
         with mock.patch.object(features, "LEVEL", level):
-            report(rounds)
+            report(reporter)
 
-    monkeypatch.setattr(Rounds, "report", report_as_old)
+    monkeypatch.setattr(Reporter, "report", report_as_old)
 
 
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
@@ -230,7 +230,7 @@ _RESTART_S = 5.0  # instead of ten minutes
 @pytest.fixture
 def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
     """Three nodes, of which n2 is of the first release."""
-    monkeypatch.setattr("sos.cluster.peer_state._RESTART_S", _RESTART_S)
+    monkeypatch.setattr("sos.cluster.peer_state.ABSENT_LEVEL_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
     _report_as_old(run.cluster.machines["n2"], monkeypatch)
     with listening(run.cluster), closing(run.cluster):
@@ -287,4 +287,4 @@ def test_an_old_node_that_a_recovery_left_out_does_not_hold_back_its_level(mixed
     cluster.machines[survivor.name] = survivor
     mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
 
-    assert survivor.member.applied_level() == features.FIFTH
+    assert survivor.member.feature_gate.applied_level() == features.FIFTH

@@ -463,7 +463,7 @@ def test_a_member_that_moved_and_is_down_is_missed_where_the_list_has_it(run: Ru
 
     for _ in range(12):
         cluster.world.run_for(0.5)
-        places = [told.partition(": ")[0] for told in leader.core._link_troubles()]
+        places = [told.partition(": ")[0] for told in leader.core.connection_warnings()]
         assert places == [f"{moving.name} at 10.0.9.9:9300"]
 
 
