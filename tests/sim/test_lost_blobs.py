@@ -186,16 +186,15 @@ def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
     upload_id = run.ask(_begin)
 
     async def copy(cases: UseCases) -> Any:
-        plain = cases.objects._find_segments
+        plain = cases.reader._find_segments
 
         async def late(*arguments: Any) -> Any:
             await _put(cases)
-            await cases.reader.find(
-                cases.sessions.internal(), _OBJECT, with_body=False
-            )  # it is applied here
+            # This read waits until the write is applied here.
+            await cases.reader.find(cases.sessions.internal(), _OBJECT, with_body=False)
             return await plain(*arguments)
 
-        monkeypatch.setattr(cases.objects, "_find_segments", late)
+        monkeypatch.setattr(cases.reader, "_find_segments", late)
         if into == "object":
             return await _copy(cases)
         record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload_id)
