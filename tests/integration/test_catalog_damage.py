@@ -65,7 +65,7 @@ def _ends_damaged(node: TestNode) -> None:
     assert node.process is not None
     assert node.process.wait(timeout=30) == EXIT_DAMAGE
     node.process = None
-    assert "records are missing or of another time" in node.log_path.read_text()
+    assert "records are missing or stale" in node.log_path.read_text()
 
 
 def test_after_a_crash_of_a_gateway_all_of_the_catalog_is_read(cluster: Cluster) -> None:

@@ -137,7 +137,7 @@ puts = st.builds(
 
 @settings(max_examples=300, deadline=None)
 @given(command=puts)
-def test_a_put_comes_back_as_it_was(command: PutObject) -> None:
+def test_put_round_trips(command: PutObject) -> None:
     """Every node decodes the command that the gateway proposed."""
     data = encode_command(command)
 

@@ -162,7 +162,7 @@ def test_walk_beyond_the_last_row_of_the_database_is_empty() -> None:
 
 
 @given(key=raw_keys)
-def test_database_keys_are_short_and_pointers_tell_themselves_apart(key: bytes) -> None:
+def test_database_keys_fit_lmdb_and_pointers_are_unambiguous(key: bytes) -> None:
     """LMDB keys have at most 511 bytes, and only a pointer row has PIECE + 1 bytes in a node."""
     row_key, pointers = object_key(BUCKET_ID, key), pointer_keys(BUCKET_ID, key)
 

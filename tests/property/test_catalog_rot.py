@@ -52,7 +52,7 @@ DIED = {-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT}
 
 
 @pytest.mark.parametrize("at", [0, keys.PREFIX_BYTES + 7], ids=["table", "id"])
-def test_a_rotten_key_does_not_end_a_walk_early(tmp_path: Path, at: int) -> None:
+def test_corrupt_key_does_not_end_a_scan_early(tmp_path: Path, at: int) -> None:
     """P12: a comparison ends at the last blob, so a member could be in sync without later ones."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket())
@@ -65,9 +65,9 @@ def test_a_rotten_key_does_not_end_a_walk_early(tmp_path: Path, at: int) -> None
         assert last == view.blobs()[-1].blob
     store.close()
     file, key = tmp_path / "1" / "data.mdb", keys.blob_key(BlobId(last))
-    rotten = bytearray(key)
-    rotten[at] ^= 0x10
-    file.write_bytes(file.read_bytes().replace(key, rotten))
+    corrupt = bytearray(key)
+    corrupt[at] ^= 0x10
+    file.write_bytes(file.read_bytes().replace(key, corrupt))
 
     with (
         closing(CatalogReader(tmp_path)) as reader,
@@ -113,9 +113,9 @@ def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
     assert len(places) > count  # The other occurrences are in branch pages.
 
     for number, place in enumerate(places):
-        rotten = bytearray(sound)
-        rotten[place + (-1, 0, 6, 14)[number % 4]] ^= 0x10 if number % 8 < 4 else 0x40
-        file.write_bytes(rotten)
+        corrupt = bytearray(sound)
+        corrupt[place + (-1, 0, 6, 14)[number % 4]] ^= 0x10 if number % 8 < 4 else 0x40
+        file.write_bytes(corrupt)
         answers = list(_answers(tmp_path, count))
         assert all(answers), place
         if len(answers) <= count + len(range(0, count, 7)):  # A lookup has detected the corruption.
@@ -129,14 +129,14 @@ def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body])
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(number), body(number)) for number in range(9)))
     blob = blob_id(4)
-    _rot_key(tmp_path, (keys.blob_key if body is blob_body else keys.inline_key)(blob))
+    _corrupt_key(tmp_path, (keys.blob_key if body is blob_body else keys.inline_key)(blob))
 
     with store.view() as view, pytest.raises(Corruption):
         view.blob(blob)
     _ends_damaged(store, log, delete(_name(4)))
 
 
-def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
+def test_startup_check_finds_a_corrupt_free_list(tmp_path: Path) -> None:
     """All rows are intact and `sos recover` can keep them, but new writes would overwrite some."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(OBJECTS)))
@@ -148,9 +148,9 @@ def test_a_start_finds_rot_among_the_free_pages(tmp_path: Path) -> None:
 
     for place in (free_number(file), free_root(file)):  # The latter is the page's own number.
         for bit in range(8):
-            rotten = bytearray(sound)
-            rotten[place] ^= 1 << bit
-            file.write_bytes(rotten)
+            corrupt = bytearray(sound)
+            corrupt[place] ^= 1 << bit
+            file.write_bytes(corrupt)
             with pytest.raises(Corruption):
                 probe(tmp_path)
 
@@ -185,16 +185,16 @@ def test_pages_of_another_layout_are_not_called_damaged(tmp_path: Path) -> None:
     check_pages(tmp_path / "data.mdb")
 
 
-def test_a_rotten_key_of_a_request_is_damage_when_it_is_forgotten(tmp_path: Path) -> None:
+def test_corrupt_request_key_is_detected_when_it_expires(tmp_path: Path) -> None:
     """Apply finds the corrupt key even if no client resends the request."""
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log()
     run(store, log, create_bucket())
     run(store, log, put("first"))
-    _rot_key(tmp_path, keys.REQUEST + b"session1" + (1).to_bytes(8, "big"), at=-5)
+    _corrupt_key(tmp_path, keys.REQUEST + b"session1" + (1).to_bytes(8, "big"), at=-5)
     _ends_damaged(store, log, put("second"))
 
 
-def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
+def test_corrupt_request_result_expires_harmlessly(
     tmp_path: Path,
 ) -> None:
     """The result is never read again, and a single-node cluster could not be rebuilt."""
@@ -213,14 +213,14 @@ def test_a_rotten_result_of_a_request_goes_without_harm_when_it_is_forgotten(
 
 
 @pytest.mark.parametrize("buckets", range(4))  # This varies which of two equal keys a search finds.
-def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
+def test_key_corrupted_into_a_duplicate_is_not_deleted_instead(
     tmp_path: Path, buckets: int
 ) -> None:
     """Request ids can differ by one bit. Deleting the wrong row would erase the evidence."""
     store, log = CatalogStore.create(tmp_path, formation(), dedupe_entries=1), Log(requests=1)
     run(store, log, create_bucket())
     run(store, log, put("key"), *(create_bucket(f"other-{n}") for n in range(buckets)))
-    _rot_key(tmp_path, keys.REQUEST + b"session1" + (3).to_bytes(8, "big"), bit=1)
+    _corrupt_key(tmp_path, keys.REQUEST + b"session1" + (3).to_bytes(8, "big"), bit=1)
 
     with closing(store), pytest.raises(FatalStop) as stopped:  # noqa: PT012 - either entry
         run(store, log, put("second"))
@@ -229,11 +229,11 @@ def test_a_key_that_rotted_into_another_is_not_removed_in_its_place(
     assert stopped.value.exit_code == EXIT_DAMAGE
 
 
-def test_a_small_body_that_is_let_go_does_not_stay_for_a_rotten_key(tmp_path: Path) -> None:
+def test_corrupt_key_does_not_leak_a_released_inline_body(tmp_path: Path) -> None:
     """A new body redirects the search to the corrupt key. This member must not keep the row."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), inline_body(n)) for n in range(3)))
-    _rot_key(tmp_path, keys.inline_key(blob_id(2)), at=keys.PREFIX_BYTES + 7, bit=1)
+    _corrupt_key(tmp_path, keys.inline_key(blob_id(2)), at=keys.PREFIX_BYTES + 7, bit=1)
 
     _ends_damaged(store, log, put(_name(1), inline_body(10)))
 
@@ -242,11 +242,11 @@ def _misleading(catalog: Path, body: Callable[[int], Body]) -> tuple[CatalogStor
     """Store nine blobs, and corrupt the last key so that it exceeds the next ids."""
     store, log = CatalogStore.create(catalog, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(n), body(n)) for n in range(9)))
-    _rot_key(catalog, (keys.blob_key if body is blob_body else keys.inline_key)(blob_id(8)))
+    _corrupt_key(catalog, (keys.blob_key if body is blob_body else keys.inline_key)(blob_id(8)))
     return store, log
 
 
-def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Path) -> None:
+def test_corrupt_key_is_detected_behind_a_new_row(tmp_path: Path) -> None:
     """The search ends between two intact rows, but the failure must be reported as corruption."""
     store, log = _misleading(tmp_path, inline_body)
     run(store, log, put("new", inline_body(10)))
@@ -254,7 +254,7 @@ def test_a_rotten_key_is_damage_although_a_new_row_has_come_between(tmp_path: Pa
     _ends_damaged(store, log, delete(_name(8)))
 
 
-def test_no_new_blob_comes_between_a_search_and_a_rotten_key(tmp_path: Path) -> None:
+def test_new_blob_cannot_mask_a_corrupt_key(tmp_path: Path) -> None:
     """P13: otherwise an earlier blob would seem provably absent, and the GC would delete its
     file.
     """
@@ -263,11 +263,11 @@ def test_no_new_blob_comes_between_a_search_and_a_rotten_key(tmp_path: Path) -> 
     _ends_damaged(store, log, put("new", blob_body(10)))
 
 
-def test_a_rotten_key_does_not_end_the_dropping_of_an_owed_list(tmp_path: Path) -> None:
+def test_corrupt_key_does_not_truncate_missing_replica_cleanup(tmp_path: Path) -> None:
     """Otherwise only this member would keep the rest of the list, and its digest would differ."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), put("key", blob_body(1, NODES[:2])))
-    _rot_key(tmp_path, keys.owed_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
+    _corrupt_key(tmp_path, keys.owed_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
 
     with closing(store), pytest.raises(FatalStop) as stopped:
         store.apply([log.payload(encode_members(formation(2).members))])
@@ -275,7 +275,7 @@ def test_a_rotten_key_does_not_end_the_dropping_of_an_owed_list(tmp_path: Path) 
     assert stopped.value.exit_code == EXIT_DAMAGE
 
 
-def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
+def test_row_is_not_duplicated_when_its_key_is_corrupt(tmp_path: Path) -> None:
     """A row that is replaced without being read would otherwise count twice in the record sum."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     setting = PutBucketSetting(
@@ -284,17 +284,17 @@ def test_a_row_is_not_written_beside_its_rotten_self(tmp_path: Path) -> None:
     run(store, log, create_bucket(), setting)
     with store.view() as view:
         (bucket,) = view.buckets()
-    _rot_key(tmp_path, keys.setting_key(bucket.bucket_id, BucketSetting.CORS))
+    _corrupt_key(tmp_path, keys.setting_key(bucket.bucket_id, BucketSetting.CORS))
 
     _ends_damaged(store, log, replace(setting, document=b"other rules"))
 
 
-def test_a_key_that_is_no_text_any_more_is_damage(tmp_path: Path) -> None:
+def test_key_with_invalid_utf8_is_corruption(tmp_path: Path) -> None:
     """A key must be verified before it is decoded, or listings and the scrub would report a bug."""
     with closing(CatalogStore.create(tmp_path, formation())) as store:
         run(store, Log(), create_bucket(), put("first"), put("the-object"), put("then"))
-        _rot_key(tmp_path, b"the-object", bit=0x80)
-        _rot_key(tmp_path, keys.access_key_key(ROOT), bit=0x80)
+        _corrupt_key(tmp_path, b"the-object", bit=0x80)
+        _corrupt_key(tmp_path, keys.access_key_key(ROOT), bit=0x80)
 
         with store.view() as view:
             (bucket,) = view.buckets()
@@ -304,13 +304,13 @@ def test_a_key_that_is_no_text_any_more_is_damage(tmp_path: Path) -> None:
                 view.objects_of(bucket.bucket_id, set(), ("", 0), 9)
 
 
-def _rot_key(catalog: Path, row_key: bytes, *, at: int = -1, bit: int = 0x40) -> None:
+def _corrupt_key(catalog: Path, row_key: bytes, *, at: int = -1, bit: int = 0x40) -> None:
     """Corrupt a key in place, because the store has the file open."""
-    rotten = bytearray(row_key)
-    rotten[at] ^= bit
+    corrupt = bytearray(row_key)
+    corrupt[at] ^= bit
     with (catalog / "1" / "data.mdb").open("r+b") as file:
         for found in re.finditer(re.escape(row_key), file.read()):
-            os.pwrite(file.fileno(), rotten, found.start())
+            os.pwrite(file.fileno(), corrupt, found.start())
 
 
 def _ends_damaged(store: CatalogStore, log: Log, command: Command) -> None:
@@ -375,7 +375,7 @@ def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> N
     for number in range(OBJECTS):
         run(store, log, put(f"key-{number:03}", inline_body(number, BODY)))
     store.close()
-    told: Counter[str] = Counter()
+    reported: Counter[str] = Counter()
     position = 0
     while position < FLIPS:
         # As at a start, the check runs in a child process. A crash of LMDB counts as detection.
@@ -386,15 +386,15 @@ def test_no_flipped_bit_of_the_catalog_gives_a_wrong_answer(tmp_path: Path) -> N
             check=False,
         )
         words = child.stdout.split()
-        told.update(words)
+        reported.update(words)
         position += len(words)
         if child.returncode:
             assert child.returncode in DIED, child.stderr
-            told["found"] += 1
+            reported["found"] += 1
             position += 1
 
-    assert set(told) == {"found", "harmless"}, told
-    assert told["found"] > FLIPS // 10
+    assert set(reported) == {"found", "harmless"}, reported
+    assert reported["found"] > FLIPS // 10
 
 
 def _answer(catalog: Path) -> str:

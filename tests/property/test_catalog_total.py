@@ -98,8 +98,8 @@ blobs = st.sampled_from(
         *(BlobId(bytes(7) + bytes([number]) + b"12345678") for number in range(6)),
     ]
 )
-strangers = (NodeId("z" * 32 + "@" + "f" * 16), NodeId("n1@" + "e" * 16))
-nodes = st.sampled_from([*NODES, *strangers])
+non_members = (NodeId("z" * 32 + "@" + "f" * 16), NodeId("n1@" + "e" * 16))
+nodes = st.sampled_from([*NODES, *non_members])
 holders = st.lists(nodes, max_size=6).map(tuple) | st.just(NODES[:3])
 many_blobs = st.lists(blobs, max_size=8).map(tuple)
 conditions = st.builds(

@@ -27,7 +27,7 @@ _ID: Final = struct.Struct(">QQ")
 _MIX: Final = 0x9E3779B97F4A7C15  # An odd multiplier is invertible modulo 2^64.
 _WORD: Final = (1 << 64) - 1
 
-Tell = Callable[[str, str], None]  # Takes the location and the description of a problem.
+ReportProblem = Callable[[str, str], None]  # Takes the location and the description of a problem.
 
 
 @dataclass(slots=True, kw_only=True)
@@ -61,11 +61,11 @@ class _Totals:
     copies: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
 
 
-def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) -> bool:
-    """Report each problem to ``tell``, and return whether there was none. Raises: LmdbError."""
+def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
+    """Report each problem to ``report``, and return whether there was none. Raises: LmdbError."""
     totals = _Totals()
     state: State | None = None
-    is_sound = True
+    is_intact = True
     cursor = transaction.cursor()
     rows = cursor.iternext(keys=True, values=True) if cursor.set_range(b"\x00") else iter(())
     for number, (row_key, value) in enumerate(rows):
@@ -79,24 +79,24 @@ def audit(transaction: Transaction, tell: Tell, on_rows: Callable[[int], None]) 
             totals.record_sum += record_hash(value)
             missing = _take(transaction, totals, row_key, value)
         except Corruption as error:
-            tell("", str(error))
-            is_sound = False
+            report("", str(error))
+            is_intact = False
             continue
         except (PackingError, ValueError, LookupError, TypeError, struct.error) as error:
-            tell(keys.describe(row_key), f"cannot be decoded: {error}")
-            is_sound = False
+            report(keys.describe(row_key), f"cannot be decoded: {error}")
+            is_intact = False
             continue
         if missing:
-            tell(keys.describe(row_key), missing)
-            is_sound = False
+            report(keys.describe(row_key), missing)
+            is_intact = False
     if state is None:
-        tell("", "the row that says where the catalog stands is missing")
+        report("", "the state row with the applied index is missing")
         return False
-    if is_sound:  # After a bad row, the totals are bound to differ.
+    if is_intact:  # After a bad row, the totals are bound to differ.
         for problem in _compare(totals, state):
-            tell("", problem)
-            is_sound = False
-    return is_sound
+            report("", problem)
+            is_intact = False
+    return is_intact
 
 
 def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
@@ -116,16 +116,16 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         blob = records.decode_blob(row_key, value)
         totals.blobs += 1
         totals.blob_bytes += blob.size_bytes
-        totals.counts += blob.reference_count * _mixed(blob.blob)
+        totals.counts += blob.reference_count * _blob_hash(blob.blob)
     elif table == keys.INLINE:
         count, _ = records.decode_inline(row_key, value)
-        totals.counts += count * _mixed(row_key[keys.PREFIX_BYTES : keys.INLINE_KEY_BYTES])
+        totals.counts += count * _blob_hash(row_key[keys.PREFIX_BYTES : keys.INLINE_KEY_BYTES])
     elif table == keys.OWED:
         node = NodeId(row_key[keys.PREFIX_BYTES : -17].decode())
         totals.owed[node] += 1
         totals.owed_bytes[node] += records.decode_owed(row_key, value)
         if transaction.get(keys.blob_key(BlobId(row_key[-16:]))) is None:
-            return "is owed, and has no row of its own"
+            return "is listed as a missing replica, but the blob has no row"
     elif table == keys.MEMBER:
         node = NodeId(row_key[keys.PREFIX_BYTES :].decode())
         copies = records.decode_member(node, row_key, value)
@@ -170,7 +170,7 @@ def _take_part(transaction: Transaction, totals: _Totals, row_key: bytes, value:
     upload = UploadId(row_key[keys.PREFIX_BYTES : -2])
     owners = (keys.upload_key(upload), keys.manifest_key(upload), keys.releasing_key(upload))
     if all(transaction.get(owner) is None for owner in owners):
-        return "belongs to no upload, and to no object"
+        return "belongs to no upload or object"
     return _take_reference(transaction, totals, record.blob, inline=record.inline)
 
 
@@ -179,14 +179,14 @@ def _take_reference(
 ) -> str:
     if blob is None:
         return ""
-    totals.references += _mixed(blob)
+    totals.references += _blob_hash(blob)
     is_there = (
         RowReader(transaction).inline_row(blob) is not None
         if inline
         else transaction.get(keys.blob_key(blob)) is not None
     )
     if not is_there:
-        return f"names the blob {blob.hex()}, which has no row"
+        return f"references the blob {blob.hex()}, which has no row"
     return ""
 
 
@@ -212,11 +212,11 @@ def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         totals.versions += 1
     totals.object_bytes += record.size_bytes
     if record.manifest is not None and transaction.get(keys.manifest_key(record.manifest)) is None:
-        return "consists of parts, and has no manifest"
+        return "is a multipart object without a manifest"
     return _take_reference(transaction, totals, record.blob, inline=record.inline)
 
 
-def _mixed(blob: bytes) -> int:
+def _blob_hash(blob: bytes) -> int:
     """Return a hash of a blob id for the reference sums."""
     numbers: tuple[int, int] = _ID.unpack(blob)
     high, low = numbers
@@ -243,12 +243,14 @@ def _compare(totals: _Totals, state: State) -> list[str]:
         "uploads in progress by keys": (totals.uploads, totals.uploads_of_keys),
     }
     problems = [
-        f"{name}: {found} by the rows, {kept} by the counters"
+        f"{name}: the rows give {found}, but the counters give {kept}"
         for name, (found, kept) in pairs.items()
         if found != kept
     ]
     for node in totals.copies.keys() | totals.owed.keys():
         found_owed = totals.owed[node], totals.owed_bytes[node]
         if found_owed != totals.copies.get(node, (0, 0)):
-            problems.append(f"what {node} owes: {found_owed} by the rows, not by the counters")
+            problems.append(
+                f"missing replicas of {node}: the rows give {found_owed}, unlike the counters"
+            )
     return problems

@@ -87,7 +87,7 @@ class _Pages:
         _, self._free_root, self._root, last, _ = newest
         # The file is too small to list that many free pages.
         if last > self._file_bytes // _NUMBER.size:
-            raise Corruption(f"page {last} is named as the last one")
+            raise Corruption(f"page {last} is not a plausible last page")
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
     def check(self) -> None:
@@ -107,7 +107,7 @@ class _Pages:
         for offset, size_bytes in self._values(self._free_root):
             (count,) = _NUMBER.unpack(os.pread(self._descriptor, _NUMBER.size, offset))
             if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
-                raise Corruption(f"a list of free pages has no room for {count} of them")
+                raise Corruption(f"a free-list record is too short for {count} pages")
             listed = os.pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
             for (number,) in _NUMBER.iter_unpack(listed):
                 self._take(number)
@@ -139,14 +139,14 @@ class _Pages:
         self._take(number)
         page = self._read(number)
         if _NUMBER.unpack_from(page) != (number,):
-            raise Corruption(f"page {number} has the number of another one")
+            raise Corruption(f"page {number} has the wrong number in its header")
         return page
 
     def _take(self, number: int) -> None:
         if number >= len(self._is_taken):
-            raise Corruption(f"page {number} is named, and lies behind the last one")
+            raise Corruption(f"page {number} is referenced but is beyond the last page")
         if self._is_taken[number]:
-            raise Corruption(f"page {number} is named twice, as free or as in use")
+            raise Corruption(f"page {number} is referenced twice, as free or in use")
         self._is_taken[number] = True
 
     def _read(self, number: int) -> bytes:

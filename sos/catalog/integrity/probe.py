@@ -42,7 +42,7 @@ from sos.catalog.store.environment import (
     read_pointer,
 )
 from sos.catalog.store.reader import CatalogReader
-from sos.catalog.store.seek import is_small_body
+from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
 
 
@@ -86,7 +86,7 @@ def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
     """Check everything. ``spares`` tolerates corrupt inline bodies. Raises: Corruption, OSError."""
 
     def spare(bad: BadRow) -> bool:
-        if not (spares and is_small_body(bad.row_key, bad.value)):
+        if not (spares and is_inline_body(bad.row_key, bad.value)):
             return False
         check_markers.note_rotten_bodies(path.parent)
         return True
@@ -127,7 +127,8 @@ def main() -> int:
                 probe(directory)
             case _:
                 sys.stderr.write(
-                    "usage: python -m sos.catalog.integrity.probe DIR | --copy FILE | --running DIR\n"
+                    "usage: python -m sos.catalog.integrity.probe "
+                    "DIR | --copy FILE | --running DIR\n"
                 )
                 return EXIT_DAMAGE
     except MadeByNewer as error:

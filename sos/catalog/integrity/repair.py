@@ -78,7 +78,7 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
         # A wrong sum is tolerated only if a body was damaged, since its checksum may be damaged
         # too.
         if not (adds_up or found or count):
-            raise Corruption("records are missing or of another time")
+            raise Corruption("records are missing or stale")
         audit(transaction, _refuse, lambda number: _tell("checking", number))
         transaction.commit()
         new.sync(True)

@@ -15,7 +15,7 @@ from sos.catalog.store.environment import Transaction
 # More damage than this suggests a page that two rows share or a misdirected write, and LMDB must
 # not free such pages. Damage that is all zeros indicates lost sectors, because a page in use begins
 # with its number.
-_ROTTEN_BYTES_MAX: Final = 512
+_CORRUPT_BYTES_MAX: Final = 512
 
 
 def bad_small_body(error: Corruption) -> BadRow | None:
@@ -34,7 +34,7 @@ def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
     if offered[:CHECKSUM_BYTES] != rotten[:CHECKSUM_BYTES]:
         return offered[CHECKSUM_BYTES:] == rotten[CHECKSUM_BYTES:]
     wrong = [byte for byte, sound in zip(rotten, offered, strict=True) if byte != sound]
-    return len(wrong) <= _ROTTEN_BYTES_MAX or not any(wrong)
+    return len(wrong) <= _CORRUPT_BYTES_MAX or not any(wrong)
 
 
 def restore(transaction: Transaction, row_key: bytes, offered: bytes) -> bool:
@@ -42,10 +42,10 @@ def restore(transaction: Transaction, row_key: bytes, offered: bytes) -> bool:
 
     Raises: Corruption if ``offered`` is not the original; LmdbError.
     """
-    rotten = transaction.get(row_key)
-    if rotten is None or is_sealed(row_key, rotten):
+    corrupt = transaction.get(row_key)
+    if corrupt is None or is_sealed(row_key, corrupt):
         return False
-    if not is_original(row_key, rotten=rotten, offered=offered):
-        raise bad_row(row_key, rotten)
+    if not is_original(row_key, rotten=corrupt, offered=offered):
+        raise bad_row(row_key, corrupt)
     transaction.put(row_key, offered)
     return True

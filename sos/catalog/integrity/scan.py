@@ -37,18 +37,18 @@ async def _scan(kind: str, path: Path) -> None:
             *command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
         )
     except OSError as error:
-        raise Unavailable(f"no process can be had to read {path}: {error}") from error
+        raise Unavailable(f"cannot start a process to check {path}: {error}") from error
     try:
         async with asyncio.timeout(_SCAN_S_MAX):
-            _, told = await child.communicate()
+            _, reported = await child.communicate()
     except TimeoutError as error:
-        raise Unavailable(f"{path} was not read in time") from error
+        raise Unavailable(f"{path} was not checked before the timeout") from error
     finally:
         if child.returncode is None:
             child.kill()
             await child.wait()
     if child.returncode != 0:
-        lines = told.decode(errors="replace").strip().splitlines()
+        lines = reported.decode(errors="replace").strip().splitlines()
         why = lines[-1] if lines else f"reading {path} ended with {child.returncode}"
         is_damage = child.returncode == EXIT_DAMAGE or child.returncode in CRASH_CODES
         raise Corruption(why) if is_damage else Unavailable(why)

@@ -66,7 +66,7 @@ def account_in(view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId)
     return account or ROOT_ACCOUNT
 
 
-def others_refusal(
+def ownership_refusal(
     view: CatalogView,
     bucket: BucketRecord,
     command: PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload,

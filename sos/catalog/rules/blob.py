@@ -118,7 +118,7 @@ class References:
 
     def _write(self, writes: list[Write], blob: BlobId, delta: int) -> None:
         record = self._view.blob(blob)
-        assert record is not None, "an object names a blob that is not in the catalog"
+        assert record is not None, "an object references a blob that has no row"
         count = record.reference_count + delta
         assert count >= 0, "a blob has fewer references than objects"
         if record.inline:

@@ -46,7 +46,7 @@ _ACCESS_SETTINGS: Final = frozenset(
 )
 
 
-class Admitted(Protocol):
+class AuthorizedCommand(Protocol):
     """A command whose request was authorized against a bucket's access settings."""
 
     @property
@@ -59,7 +59,7 @@ class Admitted(Protocol):
     def access_epoch(self) -> int: ...
 
 
-def admitted(view: CatalogView, command: Admitted) -> BucketRecord | Rejection:
+def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRecord | Rejection:
     """Return the command's bucket, unless the key was revoked or the authorization is stale.
 
     A bucket that never had access settings admits only its owner.
@@ -114,7 +114,7 @@ def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Pos
 @rule_for(DeleteBucket)
 def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Position) -> Decision:
     """Delete a bucket that has no objects, versions or delete markers, and abort its uploads."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     if bucket.object_count or bucket.version_count:
@@ -136,7 +136,7 @@ def decide_set_versioning(
     view: CatalogView, command: SetVersioning, position: Position
 ) -> Decision:
     """Enable or suspend versioning (S3 API: PutBucketVersioning)."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     if bucket.versioning is command.versioning:
@@ -151,7 +151,7 @@ def decide_put_bucket_setting(
     view: CatalogView, command: PutBucketSetting, position: Position
 ) -> Decision:
     """Set or remove a configuration document. Removing an absent one changes nothing."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     setting, document = command.setting, command.document

@@ -24,9 +24,9 @@ from sos.base.checksum import (
 )
 from sos.base.limits import FINISHED_UPLOAD_MS, MULTIPART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX
 from sos.base.packing import pack
-from sos.catalog.rules.access_keys import account_in, others_refusal
+from sos.catalog.rules.access_keys import account_in, ownership_refusal
 from sos.catalog.rules.blob import References, decide_body, size_of
-from sos.catalog.rules.bucket import admitted, recounted
+from sos.catalog.rules.bucket import authorized_bucket, recounted
 from sos.catalog.rules.conditions import write_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored
@@ -90,7 +90,7 @@ _COMBINERS: Final = {
 @rule_for(CreateUpload)
 def decide_create_upload(view: CatalogView, command: CreateUpload, position: Position) -> Decision:
     """Create an upload. Its id sorts by creation and cannot be guessed."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     refusal = lock_refusal(bucket, command.lock, command.initiated_ms)
@@ -119,7 +119,7 @@ def decide_create_upload(view: CatalogView, command: CreateUpload, position: Pos
 @rule_for(UploadPart)
 def decide_upload_part(view: CatalogView, command: UploadPart, position: Position) -> Decision:
     """Store a part. The last write in the log wins, and releases the blob of the replaced part."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     upload = _in_progress(view, bucket, command)
@@ -151,7 +151,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     if before is not None:
         references.release(before.blob)
     checksum = record.sent or record.whole
-    assert checksum is not None, "a part has a checksum of one kind at least"
+    assert checksum is not None, "the part has no checksum"
     result = Stored(
         etag=record.md5.hex(),
         modified_ms=record.modified_ms,
@@ -183,7 +183,7 @@ def part_refusal(upload: UploadRecord, sent: ChecksumAlgorithm | None) -> Reject
 @rule_for(AbortUpload)
 def decide_abort_upload(view: CatalogView, command: AbortUpload, position: Position) -> Decision:
     """Abort an upload. A completed object is never deleted, and a repeat within a day succeeds."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     upload = _in_progress(view, bucket, command)
@@ -211,7 +211,7 @@ def decide_complete_upload(
     view: CatalogView, command: CompleteUpload, position: Position
 ) -> Decision:
     """Create the object or change nothing. The same list within a day gets the same result."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     upload = _in_progress(view, bucket, command)
@@ -226,7 +226,7 @@ def decide_complete_upload(
         return Decision(assembled)
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
-    refusal = others_refusal(
+    refusal = ownership_refusal(
         view, bucket, command, current, spares_others=command.spares_others
     ) or write_refusal(command.condition, current)
     if refusal is not None:
@@ -371,13 +371,13 @@ def _agrees(upload: UploadRecord, record: PartRecord, listed: ListedPart) -> boo
 def _checksum(upload: UploadRecord, parts: list[PartRecord]) -> Checksum:
     algorithm = whole_algorithm(upload)
     if algorithm is None:
-        assert upload.algorithm is not None, "COMPOSITE is of an algorithm"
+        assert upload.algorithm is not None, "a COMPOSITE upload needs an algorithm"
         digests = b"".join([part.sent.digest for part in parts if part.sent is not None])
         return Checksum(algorithm=upload.algorithm, digest=_HASHES[upload.algorithm](digests))
     combine = _COMBINERS[algorithm]
     value, digest_bytes = 0, 0
     for part in parts:
-        assert part.whole is not None, "each part of such an upload has one"
+        assert part.whole is not None, "the part lacks a required checksum"
         digest_bytes = len(part.whole.digest)
         value = combine(value, int.from_bytes(part.whole.digest, "big"), part.size_bytes)
     return Checksum(algorithm=algorithm, digest=value.to_bytes(digest_bytes, "big"))

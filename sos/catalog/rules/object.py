@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.base.limits import OBJECT_BYTES_MAX
-from sos.catalog.rules.access_keys import account_of, others_refusal, owner_of_object
+from sos.catalog.rules.access_keys import account_of, owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
-from sos.catalog.rules.bucket import admitted, is_admitted
+from sos.catalog.rules.bucket import authorized_bucket, is_admitted
 from sos.catalog.rules.conditions import source_allows, write_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
@@ -50,13 +50,13 @@ from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 @rule_for(PutObject)
 def decide_put_object(view: CatalogView, command: PutObject, position: Position) -> Decision:
     """Store an inline body, or a blob that is durable on a write quorum, under a key."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = (
-        others_refusal(view, bucket, command, current, spares_others=command.spares_others)
+        ownership_refusal(view, bucket, command, current, spares_others=command.spares_others)
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
     )
@@ -88,7 +88,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
 @rule_for(CopyObject)
 def decide_copy_object(view: CatalogView, command: CopyObject, position: Position) -> Decision:
     """Make a key share the blob of the source version."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     found = _copy_source(view, command)
@@ -98,7 +98,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = (
-        others_refusal(view, bucket, command, current, spares_others=command.spares_others)
+        ownership_refusal(view, bucket, command, current, spares_others=command.spares_others)
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
     )
@@ -220,7 +220,7 @@ def decide_put_object_lock(
     view: CatalogView, command: PutObjectLock, position: Position
 ) -> Decision:
     """Set the retention or legal hold of a version."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     if not has_lock(bucket):
@@ -247,7 +247,7 @@ def _revise(
     revised: Callable[[ObjectRecord], ObjectRecord | Rejection],
 ) -> Decision:
     """Change the metadata of a version. Its bytes and its order stay the same."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     change = BucketChange(view, bucket, position)
@@ -275,14 +275,14 @@ def _revise(
 @rule_for(DeleteObject)
 def decide_delete_object(view: CatalogView, command: DeleteObject, position: Position) -> Decision:
     """Delete a key or a version. An absent key succeeds, unless a condition names an ETag."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     if command.bypasses and not has_lock(bucket):
         return Decision(Rejection.NOTHING_TO_BYPASS)
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
-    refusal = others_refusal(
+    refusal = ownership_refusal(
         view, bucket, command, current, spares_others=command.spares_others
     ) or write_refusal(command.condition, current)
     if refusal is not None:
@@ -339,7 +339,7 @@ def decide_delete_objects(
     view: CatalogView, command: DeleteObjects, position: Position
 ) -> Decision:
     """Delete many keys at one log position. Each key succeeds or fails independently."""
-    bucket = admitted(view, command)
+    bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     if bucket.versioning is not Versioning.NEVER and not command.modified_ms:
@@ -350,7 +350,7 @@ def decide_delete_objects(
     outcomes: list[Rejection | Deleted | None] = []
     for entry in command.entries:
         current = change.current(entry.key)
-        refusal = others_refusal(
+        refusal = ownership_refusal(
             view, bucket, command, current, spares_others=entry.spares_others
         ) or _delete_refusal(entry, current)
         refusal = refusal or _locked(view, bucket, command, entry.key, entry.version)

@@ -217,7 +217,7 @@ class BucketChange:
     def revise(self, key: str, record: ObjectRecord) -> None:
         """Rewrite the metadata of a version. Its order and its bytes stay the same."""
         current = self.current(key)
-        assert current is not None, "a version of a key that is not there"
+        assert current is not None, "the key has no current version"
         if current.version == record.version:
             self._put_row(key, current, record)
             return
@@ -277,7 +277,7 @@ class BucketChange:
 
     def _remove_older(self, key: str, order: int) -> None:
         record = self._older(key, order)
-        assert record is not None, "a noncurrent version that the current one knows is not there"
+        assert record is not None, "a counted noncurrent version is missing"
         self._take_older(key, record)
         self._count(record, -1, is_current=False)
         self._release(record)

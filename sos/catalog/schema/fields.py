@@ -116,7 +116,9 @@ def items(value: object) -> list[Any]:
 
 
 def blob_id(value: object) -> BlobId:
-    return BlobId(exact_bytes(value, ID_BYTES))
+    if type(value) is not bytes or len(value) != ID_BYTES:
+        raise refuse("blob id")
+    return BlobId(value)
 
 
 def key_text(value: object) -> str:

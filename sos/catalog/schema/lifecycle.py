@@ -174,7 +174,7 @@ def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
     return min(due, key=lambda one: one.when_ms, default=None)
 
 
-# --- as the bucket's setting keeps them ---------------------------------------------------------------
+# --- stored form ----------------------------------------------------------------------------------
 def pack_rules(rules: Sequence[LifecycleRule]) -> bytes:
     """Return the stored form of the rules."""
     return pack((_VERSION, [_fields(rule) for rule in rules]))
@@ -198,7 +198,7 @@ def _fields(rule: LifecycleRule) -> tuple[object, ...]:
     )
 
 
-class _Kept:
+class _RuleCache:
     """An LRU cache of parsed rules, bounded by memory. Parsing 1,000 rules takes 12 ms."""
 
     def __init__(self) -> None:
@@ -222,7 +222,7 @@ def _memory_bytes(data: bytes, rules: Rules) -> int:
     return 3000 + 7 * len(data) + sum(1100 + 200 * len(rule.tags) for rule in rules)
 
 
-_kept: Final = _Kept()
+_kept: Final = _RuleCache()
 
 
 def unpack_rules(data: bytes) -> Rules:

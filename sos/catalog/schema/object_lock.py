@@ -52,7 +52,7 @@ def may_retain(
     return bypasses and lock.mode is LockMode.GOVERNANCE
 
 
-# --- the bucket's setting -----------------------------------------------------------------------------
+# --- stored form ----------------------------------------------------------------------------------
 def pack_retention(retention: DefaultRetention | None) -> bytes:
     """Encode the bucket's setting. None enables object lock without a default retention."""
     return pack((1, None if retention is None else (retention.mode.value, *retention[1:])))

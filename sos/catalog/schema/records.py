@@ -114,10 +114,10 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
             and len(fields) == counts[version - 1] + 2
         ):
             return fields
-    raise _of_another_version(row_key, fields, tag, len(counts))
+    raise _unknown_record_error(row_key, fields, tag, len(counts))
 
 
-def _of_another_version(row_key: bytes, fields: object, tag: int, known: int) -> Corruption:
+def _unknown_record_error(row_key: bytes, fields: object, tag: int, known: int) -> Corruption:
     """Return the error for an unknown record with a valid checksum. Raises: MadeByNewer."""
     match fields:
         case [number, version, *_] if number == tag:
@@ -270,11 +270,11 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
     checksums = [crc64nvme(row[1] + body) for row, body in zip(rows, bodies, strict=True)]
     stored = b"".join([value[:CHECKSUM_BYTES] for _, _, value in rows])
     if struct.pack(f">{len(rows)}Q", *checksums) != stored:
-        raise _what_is_wrong(rows)
+        raise _first_error(rows)
     try:
         unpacked = unpack_each(bodies)
     except PackingError as error:
-        raise _what_is_wrong(rows) from error
+        raise _first_error(rows) from error
     listed = []
     for (key, _, _), body, fields in zip(rows, bodies, unpacked, strict=True):
         if body.startswith(_PLAIN_START):
@@ -291,14 +291,14 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
             headers, number, is_null, older, _, composite, _, _, _, _, owner = fields[12:23]
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
         else:
-            raise _what_is_wrong(rows)
+            raise _first_error(rows)
         entry = (key.decode(), size_bytes, etag or md5.hex(), modified_ms, ALGORITHMS[algorithm])
         label = storage_class_from(headers) if type(headers) is list else STANDARD_CLASS
         listed.append(_listed_object((*entry, *more, label)))
     return listed
 
 
-def _what_is_wrong(rows: Sequence[tuple[bytes, bytes, bytes]]) -> Corruption:
+def _first_error(rows: Sequence[tuple[bytes, bytes, bytes]]) -> Corruption:
     """Return the error that a point lookup would raise for the first damaged row."""
     for _, row_key, value in rows:
         try:

@@ -142,7 +142,7 @@ class SavedResult(NamedTuple):
     expires_ms: int
 
 
-# --- what views tell ------------------------------------------------------------------------------
+# --- view results ---------------------------------------------------------------------------------
 class ListedObject(NamedTuple):
     """One key of a listing. It is a named tuple because pages of 1,000 are built on a hot path."""
 

@@ -149,8 +149,9 @@ class Batch:
             return Rejection.UNKNOWN_COMMAND
         epoch = self._recovered_epoch() if self._rows.feature_level >= FIFTH else 0
         decision = decide(self._rows, command, Position(index=index, ordinal=ordinal, epoch=epoch))
+        handlers = self._handlers
         for write in decision.writes:
-            self._handlers[type(write)](write)
+            handlers[type(write)](write)
             hit("apply.in_command")
         return decision.result
 
@@ -181,7 +182,7 @@ class Batch:
         ids = records.unseal(keys.requests_of_key(index), value)
         for start in range(0, len(ids), _REQUEST_BYTES):
             removed = self._rows.take(keys.REQUEST + ids[start : start + _REQUEST_BYTES])
-            assert removed is not None, "a remembered request has no result"
+            assert removed is not None, "a listed request id has no stored result"
 
     def _advance_chain(self, index: int, term: int) -> None:
         state = self.state

@@ -18,9 +18,9 @@ from sos.catalog.store.writer import Handlers, RowWriter
 # Forgotten blobs stay listed for this many entries. A node that was away for longer finds their
 # files with the GC sweep.
 FORGOTTEN_ENTRIES: Final = 1_000_000
-_PURGED_WITH_EACH: Final = 2  # More than one, so that the backlog of old rows shrinks.
+_PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 _PURGED_WITH_FLOOR: Final = 1000
-_DROPPED_WITH_EACH: Final = 256  # This takes about a millisecond.
+_DROPPED_PER_ENTRY: Final = 256  # This takes about a millisecond.
 _FLOOR: Final = struct.Struct(">Q")
 
 
@@ -123,11 +123,11 @@ class BlobWriter:
         if keys.first_index_of(blob) >= state.sweep_floor:
             self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(state.index))
         self._purge_forgotten()
-        self._purge_tombstones(_PURGED_WITH_EACH)
+        self._purge_tombstones(_PURGED_PER_WRITE)
 
     def _purge_forgotten(self) -> None:
         end = keys.forgotten_key(max(0, self._rows.state.index - FORGOTTEN_ENTRIES), BlobId(b""))
-        for _ in range(_PURGED_WITH_EACH):
+        for _ in range(_PURGED_PER_WRITE):
             row_key = self._rows.first_key(keys.FORGOTTEN)
             if row_key is None or row_key >= end:
                 return
@@ -182,7 +182,7 @@ class BlobWriter:
         Blob rows keep the node as a holder, because rules count only current members.
         """
         self._rows.drop_copies(node)
-        if not self._drop_owed(node, _DROPPED_WITH_EACH):
+        if not self._drop_owed(node, _DROPPED_PER_ENTRY):
             self._set_dropping([*self._dropping, node])
 
     def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
@@ -198,7 +198,7 @@ class BlobWriter:
 
     def continue_dropping(self) -> None:
         """Delete a bounded number of rows per entry. A million at once would stall every node."""
-        if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_WITH_EACH):
+        if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_PER_ENTRY):
             self._set_dropping(self._dropping[1:])
 
     def finish_dropping(self, node: NodeId) -> None:

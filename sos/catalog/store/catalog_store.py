@@ -178,7 +178,7 @@ class CatalogStore:
         """
         if not entries:
             return []
-        with self._ending_on_failure():
+        with self._stop_on_failure():
             if self._batch is None:
                 hit("apply.before_txn")
                 self._resizer.grow_ahead(self._environment)
@@ -201,7 +201,7 @@ class CatalogStore:
         return self._batch
 
     def _growing_map(self, write: Callable[[], _T]) -> _T:
-        """Run ``write``. If the map is full, abort the transaction, enlarge the map and run it again.
+        """Run ``write``. If the map is full, abort the transaction, enlarge the map and retry.
 
         An aborted transaction leaves nothing behind, and applying entries is deterministic, so the
         results that ``apply`` has already returned stay true.
@@ -219,7 +219,7 @@ class CatalogStore:
 
         Returns False if the disk has no space now. Raises: FatalStop.
         """
-        with self._ending_on_failure():
+        with self._stop_on_failure():
             return self._growth.keep(ahead_bytes + self.held_bytes)
 
     @property
@@ -240,7 +240,7 @@ class CatalogStore:
             self._batch = None
             return batch
 
-        with self._ending_on_failure():
+        with self._stop_on_failure():
             batch = self._growing_map(commit_batch)
         self._held.clear()
         # The commit that just returned made the one before it durable (``metasync=False``).
@@ -265,14 +265,14 @@ class CatalogStore:
                 transaction.abort()  # This does nothing after a commit.
             return is_restored
 
-        with self._ending_on_failure():
+        with self._stop_on_failure():
             return self._growing_map(write_row)
 
     @contextmanager
-    def _ending_on_failure(self) -> Iterator[None]:
+    def _stop_on_failure(self) -> Iterator[None]:
         """On any failure, abort the transaction and make this store unusable."""
         if self._is_failed:
-            raise FatalStop("the catalog failed before", exit_code=EXIT_DISK)
+            raise FatalStop("the catalog is unusable after an earlier failure", exit_code=EXIT_DISK)
         self._is_failed = True
         try:
             yield
@@ -285,7 +285,9 @@ class CatalogStore:
         except (AssertionError, PackingError) as error:
             self._abort()
             if (damage := self._find_damage()) is not None:
-                raise FatalStop(f"{damage} (so: {error})", exit_code=EXIT_DAMAGE) from error
+                raise FatalStop(
+                    f"{damage} (which caused: {error})", exit_code=EXIT_DAMAGE
+                ) from error
             raise FatalStop(f"catalog: {error}", exit_code=EXIT_BUG) from error
         else:
             self._is_failed = False
@@ -476,7 +478,7 @@ def _examine(path: Path, *, scan: bool) -> CopyPoint:
 def check_sum(view: View, path: Path, spare: Callable[[BadRow], bool] = lambda _: False) -> None:
     """Verify every record and their sum. See ``scan_digest`` for ``spare``. Raises: Corruption."""
     if view.scan_digest(spare) != view.digests().record_sum:
-        raise Corruption(f"{path}: records are missing or of another time")
+        raise Corruption(f"{path}: records are missing or stale")
 
 
 def check_format(view: View) -> None:

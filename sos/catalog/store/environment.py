@@ -131,7 +131,7 @@ _NEW_FILE_LIB_VERSION: Final = 0
 READERS_MAX: Final = 254  # This many slots fit a 16 KiB lock file.
 _LOCK_FILE_BYTES: Final = 16 * 1024
 _SPARE_TRANSACTIONS: Final = 8
-_LOOK_S: Final = 0.02  # The interval for polling the size of a snapshot copy.
+_POLL_INTERVAL_S: Final = 0.02  # The interval for polling the size of a snapshot copy.
 INCOMING: Final = "incoming"  # Holds a snapshot that is being downloaded from another member.
 COMPACTED_FILE: Final = "compacted.mdb"  # A compacted copy that will replace its source.
 DATA_FILE: Final = "data.mdb"
@@ -249,7 +249,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
         with ThreadPoolExecutor(1) as pool:
             copying = pool.submit(environment.copyfd, descriptor, compact=True)
             synced = 0
-            while wait((copying,), _LOOK_S).not_done:
+            while wait((copying,), _POLL_INTERVAL_S).not_done:
                 if (size := os.fstat(descriptor).st_size) - synced >= COPY_SYNC_BYTES:
                     os.fdatasync(descriptor)
                     synced = size
@@ -372,7 +372,7 @@ class MapResizer:
     """Enlarges a process's map while none of its transactions uses the map.
 
     LMDB unmaps the file to resize, which ends every transaction of the process. Other processes are
-    not affected. A thread other than the resizing one must begin its transactions inside ``pinned``.
+    not affected. Any thread but the resizing one must begin its transactions inside ``pinned``.
     """
 
     def __init__(self) -> None:

@@ -87,5 +87,5 @@ def _need(transaction: Transaction, upload: UploadId) -> UploadRecord:
     row_key = upload_key(upload)
     value = transaction.get(row_key)
     if value is None:
-        raise Corruption(f"{describe(row_key)}: its key lists it, and it has no row")
+        raise Corruption(f"{describe(row_key)}: the upload is listed under its key but has no row")
     return decode_upload(row_key, value)

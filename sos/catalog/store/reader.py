@@ -162,4 +162,4 @@ class CatalogReader:
                 if meaning is None:
                     raise
                 raise meaning from error
-        raise ViewBehind("the catalog is being replaced over and over")
+        raise ViewBehind("the catalog was replaced during every attempt to open it")

@@ -64,8 +64,12 @@ class RowReader:
         return value
 
     def read_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
-        value = self.read_value(row_key)
-        return None if value is None else decode(row_key, value)
+        """Return a decoded row, or None if it is provably absent. Raises: Corruption."""
+        value = self._get(row_key)
+        if value is None:
+            check_absent(self.transaction, row_key)
+            return None
+        return decode(row_key, value)
 
     def _unchecked_row(
         self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]

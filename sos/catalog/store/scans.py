@@ -120,8 +120,8 @@ def rotten_bodies(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | 
         return None, []
     rows = islice(cursor.iternext(keys=True, values=True), limit)
     page = [row for row in rows if row[0].startswith(keys.INLINE) and row[0] > after]
-    rotten = [records.bad_row(*row) for row in page if not records.is_sealed(*row)]
-    return (page[-1][0] if page else None), rotten
+    corrupt = [records.bad_row(*row) for row in page if not records.is_sealed(*row)]
+    return (page[-1][0] if page else None), corrupt
 
 
 def scan_digest(reader: RowReader, spare: Callable[[BadRow], bool] = lambda _: False) -> int:

@@ -56,11 +56,11 @@ def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
     A corrupt inline body that is still within its own table cannot misdirect a search in another
     table. It is tolerated here and left to row repair.
     """
-    if not is_small_body(row_key, value) or sought.startswith(INLINE):
+    if not is_inline_body(row_key, value) or sought.startswith(INLINE):
         unseal(row_key, value)
 
 
-def is_small_body(row_key: bytes, value: bytes) -> bool:
+def is_inline_body(row_key: bytes, value: bytes) -> bool:
     """Return whether both the key and the value mark a row as an inline body, even a corrupt
     one.
     """

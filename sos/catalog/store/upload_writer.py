@@ -22,7 +22,7 @@ from sos.catalog.schema.model import UploadId
 from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.writer import Handlers, RowWriter
 
-_PURGED_WITH_EACH: Final = 2  # More than one, so that the backlog of old rows shrinks.
+_PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 
 
 class UploadWriter:
@@ -131,7 +131,7 @@ class UploadWriter:
         """Delete old outcomes in order of creation. One that finished late delays those after
         it.
         """
-        for _ in range(_PURGED_WITH_EACH):
+        for _ in range(_PURGED_PER_WRITE):
             row_key = self._rows.first_key(keys.FINISHED_UPLOAD)
             if row_key is None:
                 return

@@ -202,7 +202,7 @@ class View(RowReader):
         cursor = self.transaction.cursor()
         has_last = cursor.prev() if cursor.set_range(keys.INLINE) else cursor.last()
         if not has_last or not cursor.key().startswith(keys.BLOB):
-            raise Corruption("the last row of blobs is missing")
+            raise Corruption("the last row of the blob table is missing")
         return records.decode_blob(cursor.key(), cursor.value()).blob
 
     def is_releasing(self) -> bool:

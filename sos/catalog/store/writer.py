@@ -39,7 +39,7 @@ from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_absent
 
-_PURGED_WITH_EACH: Final = 2  # More than one, so that the backlog of old rows shrinks.
+_PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 _COUNTS: Final = struct.Struct(">QQQ")
 _SETTINGS_KEPT: Final = 16  # Every write reads the lifecycle rules, which can take a megabyte.
 
@@ -140,7 +140,7 @@ class RowWriter(RowReader):
         hash_number = checksum(row_key, body)
         stamp = hash_number.to_bytes(CHECKSUM_BYTES, "big")
         is_new = self._put(row_key, stamp + body, overwrite=False)
-        assert is_new, f"{keys.describe(row_key)} is there already"
+        assert is_new, f"{keys.describe(row_key)} already exists"
         self._sum += hash_number
         self.trail.append(stamp)
 
@@ -298,7 +298,7 @@ class RowWriter(RowReader):
                 keys.invocation_expiry_key(expired.expires_ms, write.fingerprint)
             )
         end = keys.invocation_expiry_key(write.now_ms, b"")
-        for _ in range(_PURGED_WITH_EACH):
+        for _ in range(_PURGED_PER_WRITE):
             oldest = self.first_key(keys.INVOCATION_EXPIRY)
             if oldest is None or oldest >= end:
                 break

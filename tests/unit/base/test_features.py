@@ -139,7 +139,7 @@ def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> Non
 
 
 @pytest.mark.usefixtures("next_release")
-def test_a_leader_that_has_not_heard_all_members_yet_refuses_nothing_for_good() -> None:
+def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
     """A new cluster must not return 501 just because members have not reported their levels yet."""
 
     async def scenario() -> None:
@@ -192,7 +192,7 @@ def test_the_leader_waits_for_the_last_member() -> None:
     asyncio.run(scenario())
 
 
-def test_the_lowest_level_is_what_members_said_last() -> None:
+def test_lowest_level_follows_the_last_reports() -> None:
     """An absent member keeps its last reported level. A silent one has the catalog's level."""
     peers = Peers(clock=ManualClock())
     assert peers.lowest_level([N1, N2], active=1) == 1
@@ -207,7 +207,7 @@ def test_the_lowest_level_is_what_members_said_last() -> None:
     assert peers.lowest_level([N1, N2], active=1) == 1, "it was taken back"
 
 
-def test_a_gateway_is_told_for_certain() -> None:
+def test_unsupported_level_is_a_definite_rejection() -> None:
     """The command was definitely not applied, unless an earlier attempt may have been."""
 
     async def scenario() -> None:
@@ -267,7 +267,7 @@ def test_a_catalog_keeps_its_level(
 
 
 @pytest.mark.parametrize("payload", [None, b"\x07anything"])
-def test_no_replica_steps_over_what_others_apply(tmp_path: Path, payload: bytes | None) -> None:
+def test_replica_stops_at_a_command_of_a_newer_level(tmp_path: Path, payload: bytes | None) -> None:
     """P22: an old node stops at such an entry, and its catalog stays at the entry before."""
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
@@ -414,8 +414,8 @@ def _newcomer(level: int = FIRST) -> Newcomer:
 def test_a_setting_of_any_length_is_not_passed_on() -> None:
     """Domains are forwarded to gateways, and one that overflows a frame would stop the core."""
     _, fields = messages.decode_app(messages.encode_report(_report(2)))
-    told = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
-    assert messages.check_report([*fields, told]).settings == {"--s3-superset": "true"}
+    reported = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
+    assert messages.check_report([*fields, reported]).settings == {"--s3-superset": "true"}
 
 
 def test_messages_of_another_release_are_understood() -> None:
@@ -450,7 +450,7 @@ def test_messages_of_another_release_are_understood() -> None:
     assert not isinstance(garbage.value, UnknownKind)
 
 
-def test_a_newcomer_that_is_too_old_is_not_admitted() -> None:
+def test_outdated_node_cannot_join() -> None:
     """The node could not start on the catalog. The reason names its version, and it gets no log."""
     old, new = _newcomer(1), _newcomer(2)
     listed = tuple(Member(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
@@ -516,7 +516,7 @@ def test_the_highest_common_version_of_the_node_protocol(
     )
 
 
-def test_a_refusal_for_a_reason_of_a_later_release_is_one() -> None:
+def test_unknown_refusal_code_is_still_a_refusal() -> None:
     """An unknown refusal code still ends the attempt with a readable message."""
     dialer = Handshake(dialing=True, key=b"key", nonce=b"d" * NONCE_BYTES)
     acceptor = Handshake(dialing=False, key=b"key", nonce=b"a" * NONCE_BYTES)

@@ -86,18 +86,18 @@ def test_a_bucket_belongs_to_the_account_of_its_creator(catalog: Catalog) -> Non
     assert catalog.do(theirs) is Rejection.BUCKET_ALREADY_EXISTS
     nobodys = replace(mine, access_key=ANONYMOUS, bucket="nobodys")
     assert catalog.do(nobodys) is Rejection.INVALID_ACCESS_KEY
-    for bucket, stranger in (("mine", ROOT), ("bucket", KEY)):
+    for bucket, other_key in (("mine", ROOT), ("bucket", KEY)):
         for command in (
-            put("k", bucket=bucket, access_key=stranger),
-            replace(delete("k", bucket=bucket), access_key=stranger),
-            DeleteBucket(access_key=stranger, bucket=bucket),
+            put("k", bucket=bucket, access_key=other_key),
+            replace(delete("k", bucket=bucket), access_key=other_key),
+            DeleteBucket(access_key=other_key, bucket=bucket),
         ):
             assert catalog.do(command) is Rejection.ACCESS_CHANGED
         nameless = put("k", bucket=bucket, access_key=ANONYMOUS)
         assert catalog.do(nameless) is Rejection.INVALID_ACCESS_KEY
 
 
-def test_a_write_is_admitted_at_one_epoch(catalog: Catalog) -> None:
+def test_write_is_authorized_for_one_access_epoch(catalog: Catalog) -> None:
     """A write that was authorized before an access change is rejected, even for the owner."""
     epoch = open_bucket(catalog)
     for stale in (0, epoch - 1, epoch + 1):
@@ -107,7 +107,7 @@ def test_a_write_is_admitted_at_one_epoch(catalog: Catalog) -> None:
     assert catalog.do(DeleteBucket(access_key=ROOT, bucket="bucket")) is Rejection.ACCESS_CHANGED
 
 
-def test_both_ends_of_a_copy_are_admitted(catalog: Catalog) -> None:
+def test_copy_checks_the_access_epoch_of_both_buckets(catalog: Catalog) -> None:
     """The source bucket has its own access epoch."""
     catalog.do(put("a", inline_body(1)))
     catalog.do(CreateBucket(access_key=KEY, bucket="mine", created_ms=1))
@@ -118,7 +118,7 @@ def test_both_ends_of_a_copy_are_admitted(catalog: Catalog) -> None:
     assert isinstance(catalog.do(replace(theirs, source_access_epoch=epoch)), Stored)
 
 
-def test_whose_an_object_is(catalog: Catalog) -> None:
+def test_object_ownership(catalog: Catalog) -> None:
     """An object with an ACL belongs to its writer. Otherwise it belongs to the bucket's owner."""
     epoch = open_bucket(catalog)
 

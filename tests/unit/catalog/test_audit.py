@@ -69,17 +69,17 @@ def _audit(path: Path, change: Callable[[Transaction], object] | None = None) ->
             change(transaction)
             transaction.commit()
         transaction = begin(environment)
-        is_sound = audit(
+        is_intact = audit(
             transaction, lambda where, what: found.append(f"{where}: {what}"), lambda _: None
         )
         transaction.abort()
     finally:
         environment.close()
-    assert is_sound == (not found)
+    assert is_intact == (not found)
     return found
 
 
-def test_a_sound_catalog(environment_path: Path) -> None:
+def test_intact_catalog_passes_the_audit(environment_path: Path) -> None:
     """All counters, sums and references match the rows, with long keys and forgotten blobs too."""
     assert _audit(environment_path) == []
 
@@ -118,7 +118,7 @@ CHANGES: dict[str, tuple[Callable[[Transaction], object], str]] = {
         lambda t: t.put(b"\x77row", seal(b"\x77row", b"x")),
         "no table of this version",
     ),
-    "the state is gone": (lambda t: t.pop(keys.STATE_KEY), "where the catalog stands"),
+    "the state is gone": (lambda t: t.pop(keys.STATE_KEY), "the state row"),
     "a row is damaged": (
         lambda t: t.put(keys.inline_key(blob_id(1)), b"12345678damaged"),
         "checksum does not match",
@@ -127,7 +127,7 @@ CHANGES: dict[str, tuple[Callable[[Transaction], object], str]] = {
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_what_does_not_fit_is_named(environment_path: Path, name: str) -> None:
+def test_audit_reports_inconsistent_rows(environment_path: Path, name: str) -> None:
     """Missing or stale rows pass their checksums, but break sums, counters and references."""
     change, expected = CHANGES[name]
     assert any(expected in line for line in _audit(environment_path, change))

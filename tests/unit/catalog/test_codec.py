@@ -85,7 +85,7 @@ def test_entry_members_and_formation_bytes_are_pinned() -> None:
     assert decode_formation(bytes.fromhex(golden["formation"])) == formation()
 
 
-def test_every_rejection_has_its_own_number_for_ever() -> None:
+def test_rejection_numbers_are_pinned() -> None:
     """Rejection numbers are stored, so they are never reused."""
     assert {rejection.name: rejection.value for rejection in Rejection} == GOLDEN["rejections"]
 
@@ -169,7 +169,7 @@ def test_hostile_entries_are_refused_with_the_declared_error(data: bytes) -> Non
     assert not has_long_report(data)
 
 
-def test_a_report_of_a_bundle_is_long_and_no_write_of_a_client_is() -> None:
+def test_only_resync_reports_count_as_long() -> None:
     """A resync report gets its own commit, while client writes must share one."""
 
     def entry(*commands: Command) -> bytes:

@@ -76,7 +76,7 @@ def test_ages_end_at_a_midnight(written: tuple[int, ...], days: int, due: tuple[
     assert midnight_after(ms(*written)) > ms(*written)
 
 
-def test_a_time_that_no_header_can_say_is_the_last_one() -> None:
+def test_expiry_is_capped_at_the_last_http_date() -> None:
     assert rule(days=(1 << 31) - 1).expiry_ms(NOON) == ms(9999, 12, 31)
 
 
@@ -131,7 +131,8 @@ def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) ->
     for _ in range(1000):
         rules = Rules(
             rule(
-                name=name, is_enabled=choose((True, True, False)), prefix=choose((None, "a", "ab", "é")),
+                name=name, is_enabled=choose((True, True, False)),
+                prefix=choose((None, "a", "ab", "é")),
                 tags=choose(tags), larger_than=choose((None, None, 0, 1)),
                 smaller_than=choose((None, None, 0, 2)), days=choose(amounts),
                 date_ms=choose(dates), abort_days=choose(amounts),
@@ -153,7 +154,7 @@ def test_the_earliest_rule_counts_and_of_equal_ones_the_first(tmp_path: Path) ->
         )
 
 
-def test_writes_do_not_each_ask_a_thousand_rules(tmp_path: Path) -> None:
+def test_write_cost_does_not_grow_with_the_number_of_rules(tmp_path: Path) -> None:
     """Testing every rule for each write would stall apply. New rules apply from their position."""
     log, count = Log(), 100
     many = _lifecycle(*(rule(name=str(n), days=2000 - n, prefix="jk"[n % 2]) for n in range(1000)))
@@ -193,8 +194,8 @@ def test_the_rules_of_many_buckets_are_read_once_while_memory_allows() -> None:
     assert unpack_rules(documents[1]) is not first[1]
 
 
-# --- a bucket under rules ---------------------------------------------------------------------------
-class Bed:
+# --- a bucket with rules --------------------------------------------------------------------------
+class Harness:
     """A catalog and its lifecycle scan, on a manual clock."""
 
     def __init__(self, path: Path) -> None:
@@ -269,63 +270,63 @@ class Bed:
 
 
 @pytest.fixture
-def bed(tmp_path: Path) -> Bed:
-    return Bed(tmp_path / "catalog")
+def harness(tmp_path: Path) -> Harness:
+    return Harness(tmp_path / "catalog")
 
 
-def test_objects_go_at_midnight(bed: Bed) -> None:
+def test_objects_expire_at_midnight(harness: Harness) -> None:
     """In an unversioned bucket, only matching objects expire, permanently and never early."""
-    bed.rules(rule(prefix="log/", days=1))
-    expiry = bed.put("log/a").expiry
+    harness.rules(rule(prefix="log/", days=1))
+    expiry = harness.put("log/a").expiry
     assert expiry == Expiry(midnight_after(NOON + DAY_MS), "rule")
-    assert bed.put("log").expiry is None
-    bed.pass_days(1.4)
-    bed.put("log/late")
-    bed.pass_days(0.0999)
-    assert bed.keys() == "log log/a log/late"
-    bed.pass_days(0.0001)
-    assert bed.keys() == "log log/late"
-    bed.pass_days(2)
-    assert bed.keys() == "log"
+    assert harness.put("log").expiry is None
+    harness.pass_days(1.4)
+    harness.put("log/late")
+    harness.pass_days(0.0999)
+    assert harness.keys() == "log log/a log/late"
+    harness.pass_days(0.0001)
+    assert harness.keys() == "log log/late"
+    harness.pass_days(2)
+    assert harness.keys() == "log"
 
 
-def test_what_a_walk_saw_is_judged_again(bed: Bed) -> None:
+def test_scan_candidates_are_rechecked_in_apply(harness: Harness) -> None:
     """An object stays if it is overwritten, or its tags or rules change, after the scan."""
-    bed.rules(rule(days=1, tags=(("t", "1"),)))
-    bed.put("k", tags=(("t", "1"),))
+    harness.rules(rule(days=1, tags=(("t", "1"),)))
+    harness.put("k", tags=(("t", "1"),))
     later = NOON + 9 * DAY_MS
     seen = Expire(bucket="bucket", now_ms=later, versions=(DueVersion("k", 0),))
 
-    bed.do(PutObjectTags(access_key=ROOT, bucket="bucket", key="k", tags=()))
-    assert bed.do(seen) == Done(existed=False)
-    bed.put("k", tags=(("t", "1"),))
-    bed.rules()
-    assert bed.do(seen) == Done(existed=False)
-    bed.rules(rule(is_enabled=False, days=1))
-    assert bed.do(seen) == Done(existed=False)
-    bed.rules(rule(days=1))
-    bed.now_ms = later
-    bed.put("k")
-    assert bed.do(seen) == Done(existed=False)
-    assert bed.do(replace(seen, now_ms=later + 2 * DAY_MS)) == Done()
-    assert bed.keys() == ""
+    harness.do(PutObjectTags(access_key=ROOT, bucket="bucket", key="k", tags=()))
+    assert harness.do(seen) == Done(existed=False)
+    harness.put("k", tags=(("t", "1"),))
+    harness.rules()
+    assert harness.do(seen) == Done(existed=False)
+    harness.rules(rule(is_enabled=False, days=1))
+    assert harness.do(seen) == Done(existed=False)
+    harness.rules(rule(days=1))
+    harness.now_ms = later
+    harness.put("k")
+    assert harness.do(seen) == Done(existed=False)
+    assert harness.do(replace(seen, now_ms=later + 2 * DAY_MS)) == Done()
+    assert harness.keys() == ""
 
 
-def test_apply_trusts_no_walk(bed: Bed) -> None:
+def test_apply_ignores_candidates_that_are_not_due(harness: Harness) -> None:
     """Apply ignores candidates that are not due.
 
     These are a marker above older versions, the newest noncurrent version, a current version
     proposed as noncurrent, and an upload that no rule covers.
     """
-    bed.version(Versioning.ENABLED)
-    bed.rules(
+    harness.version(Versioning.ENABLED)
+    harness.rules(
         rule(prefix="k", noncurrent_days=1, newer_noncurrent=1, removes_markers=True, abort_days=1),
         rule(prefix="n", noncurrent_days=1),
     )
-    old = [bed.put("k").version for _ in range(3)]
-    bed.delete("k")
-    current = bed.put("n").version
-    upload = bed.create_upload("other").upload
+    old = [harness.put("k").version for _ in range(3)]
+    harness.delete("k")
+    current = harness.put("n").version
+    upload = harness.create_upload("other").upload
     proposed = Expire(
         bucket="bucket",
         now_ms=NOON + 9 * DAY_MS,
@@ -336,112 +337,114 @@ def test_apply_trusts_no_walk(bed: Bed) -> None:
         ),
         uploads=(DueUpload(upload, 0),),
     )
-    bed.do(proposed)
-    assert bed.versions() == [("k", True, True), ("k", False, False), ("n", True, False)]
-    with bed.store.view() as view:
+    harness.do(proposed)
+    assert harness.versions() == [("k", True, True), ("k", False, False), ("n", True, False)]
+    with harness.store.view() as view:
         assert view.upload(upload) is not None
 
 
-def test_a_date_lets_go_of_what_is_there_and_of_what_comes(bed: Bed) -> None:
+def test_dated_rule_expires_existing_and_future_objects(harness: Harness) -> None:
     """A dated rule keeps acting after its date (S3 User Guide, lifecycle examples)."""
-    bed.put("a")
-    bed.rules(rule(date_ms=NOON // DAY_MS * DAY_MS + DAY_MS))
-    bed.pass_days(0.4)
-    assert bed.keys() == "a"
-    bed.pass_days(0.2)
-    assert bed.keys() == ""
-    bed.put("b")
-    bed.pass_days(0.01)
-    assert bed.keys() == ""
+    harness.put("a")
+    harness.rules(rule(date_ms=NOON // DAY_MS * DAY_MS + DAY_MS))
+    harness.pass_days(0.4)
+    assert harness.keys() == "a"
+    harness.pass_days(0.2)
+    assert harness.keys() == ""
+    harness.put("b")
+    harness.pass_days(0.01)
+    assert harness.keys() == ""
 
 
 @pytest.mark.parametrize("state", [Versioning.ENABLED, Versioning.SUSPENDED])
-def test_versioned_objects_get_a_marker_that_goes_too(bed: Bed, state: Versioning) -> None:
+def test_expired_version_gets_a_marker_that_expires_later(
+    harness: Harness, state: Versioning
+) -> None:
     """A marker replaces the current version, and expires once it is the only version."""
-    bed.version(Versioning.ENABLED)
-    bed.put("k")
-    bed.version(state)
-    bed.rules(rule(days=1), rule(name="old", noncurrent_days=1))
-    bed.pass_days(2)
-    assert bed.versions() == [("k", True, True), ("k", False, False)]
-    bed.pass_days(1)
-    assert len(bed.versions()) == 2, "noncurrent for a day only"
-    bed.pass_days(1)
-    assert bed.versions() == [("k", True, True)]
-    bed.pass_days(1)
-    assert bed.versions() == []
+    harness.version(Versioning.ENABLED)
+    harness.put("k")
+    harness.version(state)
+    harness.rules(rule(days=1), rule(name="old", noncurrent_days=1))
+    harness.pass_days(2)
+    assert harness.versions() == [("k", True, True), ("k", False, False)]
+    harness.pass_days(1)
+    assert len(harness.versions()) == 2, "noncurrent for a day only"
+    harness.pass_days(1)
+    assert harness.versions() == [("k", True, True)]
+    harness.pass_days(1)
+    assert harness.versions() == []
 
 
-def test_markers_alone(bed: Bed) -> None:
+def test_markers_alone(harness: Harness) -> None:
     """ExpiredObjectDeleteMarker removes only a marker that has no older versions."""
-    bed.version(Versioning.ENABLED)
-    bed.put("a")
-    bed.delete("a")
-    bed.delete("b")
-    bed.put("c")
-    bed.rules(rule(removes_markers=True))
-    bed.pass_days(1)
-    assert [key for key, _, _ in bed.versions()] == ["a", "a", "c"]
+    harness.version(Versioning.ENABLED)
+    harness.put("a")
+    harness.delete("a")
+    harness.delete("b")
+    harness.put("c")
+    harness.rules(rule(removes_markers=True))
+    harness.pass_days(1)
+    assert [key for key, _, _ in harness.versions()] == ["a", "a", "c"]
 
 
-def test_newer_noncurrent_versions_are_kept(bed: Bed) -> None:
+def test_newer_noncurrent_versions_are_kept(harness: Harness) -> None:
     """NewerNoncurrentVersions keeps versions of any age. An age counts from the successor."""
-    bed.version(Versioning.ENABLED)
+    harness.version(Versioning.ENABLED)
     numbers = []
     for _ in range(6):
-        version = bed.put("k").version
+        version = harness.put("k").version
         assert version is not None
         numbers.append(version)
-        bed.now_ms += DAY_MS
-    bed.rules(rule(noncurrent_days=3, newer_noncurrent=2))
+        harness.now_ms += DAY_MS
+    harness.rules(rule(noncurrent_days=3, newer_noncurrent=2))
     # The versions were written on days 0 to 5, and became noncurrent on days 1 to 5.
     seen = tuple(DueVersion("k", 0, number) for number in reversed(numbers))
-    bed.do(Expire(bucket="bucket", now_ms=bed.now_ms, versions=seen))
-    assert len(bed.versions()) == 4, "days 1 and 2 and three more, at the midnight after"
-    bed.pass_days(9)
-    assert len(bed.versions()) == 3
+    harness.do(Expire(bucket="bucket", now_ms=harness.now_ms, versions=seen))
+    assert len(harness.versions()) == 4, "days 1 and 2 and three more, at the midnight after"
+    harness.pass_days(9)
+    assert len(harness.versions()) == 3
 
 
-def test_a_null_version_that_is_noncurrent(bed: Bed) -> None:
+def test_a_null_version_that_is_noncurrent(harness: Harness) -> None:
     """With versioning suspended, the new marker replaces the null version and is not expired."""
-    bed.put("k")
-    bed.version(Versioning.ENABLED)
-    bed.put("k")
-    bed.version(Versioning.SUSPENDED)
-    bed.rules(rule(days=1), rule(name="old", noncurrent_days=1))
+    harness.put("k")
+    harness.version(Versioning.ENABLED)
+    harness.put("k")
+    harness.version(Versioning.SUSPENDED)
+    harness.rules(rule(days=1), rule(name="old", noncurrent_days=1))
     due = (DueVersion("k", 0), DueVersion("k", 1, NULL_VERSION))
-    bed.do(Expire(bucket="bucket", now_ms=bed.now_ms + 3 * DAY_MS, versions=due))
-    assert bed.versions() == [("k", True, True), ("k", False, False)]
+    harness.do(Expire(bucket="bucket", now_ms=harness.now_ms + 3 * DAY_MS, versions=due))
+    assert harness.versions() == [("k", True, True), ("k", False, False)]
 
 
-def test_uploads_are_aborted(bed: Bed) -> None:
+def test_uploads_are_aborted(harness: Harness) -> None:
     """AbortIncompleteMultipartUpload counts days from initiation and filters by prefix."""
-    bed.rules(rule(prefix="a", abort_days=2))
-    one, two, other = [bed.create_upload(key) for key in ("a", "a", "b")]
+    harness.rules(rule(prefix="a", abort_days=2))
+    one, two, other = [harness.create_upload(key) for key in ("a", "a", "b")]
     assert one.expiry == Expiry(midnight_after(NOON + 2 * DAY_MS), "rule")
     assert other.expiry is None
     due = (DueUpload(two.upload, 0), DueUpload(two.upload, 0), DueUpload(other.upload, 0))
-    assert bed.do(Expire(bucket="bucket", now_ms=NOON, uploads=due)) == Done(existed=False)
+    assert harness.do(Expire(bucket="bucket", now_ms=NOON, uploads=due)) == Done(existed=False)
     for days, left in ((2.4, 3), (0.2, 1), (9, 1)):
-        bed.pass_days(days)
-        with bed.store.view() as view:
+        harness.pass_days(days)
+        with harness.store.view() as view:
             bucket = view.bucket("bucket")
             assert bucket is not None
             assert len(view.list_uploads(bucket.bucket_id, limit=9).uploads) == left
             assert bucket.upload_count == left
 
 
-def test_pages_that_end_within_a_key(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pages_that_end_within_a_key(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Small pages give the same result, and the cost per version does not grow."""
     monkeypatch.setattr("sos.workers.lifecycle._ROWS_MAX", 2)
-    bed.version(Versioning.ENABLED)
+    harness.version(Versioning.ENABLED)
     for key in "abc":
         for _ in range(5):
-            bed.put(key)
-            bed.now_ms += 1000
-    bed.rules(rule(noncurrent_days=1, newer_noncurrent=1), rule(name="b", prefix="b", days=1))
-    bed.pass_days(2)
-    found = bed.versions()
+            harness.put(key)
+            harness.now_ms += 1000
+    harness.rules(rule(noncurrent_days=1, newer_noncurrent=1), rule(name="b", prefix="b", days=1))
+    harness.pass_days(2)
+    found = harness.versions()
     assert [key for key, _, _ in found] == ["a", "a", "b", "b", "b", "c", "c"]
     assert [key for key, _, marker in found if marker] == ["b"]
 
@@ -460,13 +463,13 @@ def test_prefixes_walk_every_key_once() -> None:
 
 def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:
     """Reading the tags once per rule would block a gateway for each page."""
-    bed = Bed(tmp_path / "catalog")
+    harness = Harness(tmp_path / "catalog")
     for number in range(50):
-        bed.put(f"k{number}")
+        harness.put(f"k{number}")
     calls = []
     for count in (1, 20):
-        bed.rules(*(rule(days=1, tags=(("t", str(at)),)) for at in range(count)))
-        calls.append(with_calls(lambda: bed.pass_days(3))[1])
-    bed.store.close()
+        harness.rules(*(rule(days=1, tags=(("t", str(at)),)) for at in range(count)))
+        calls.append(with_calls(lambda: harness.pass_days(3))[1])
+    harness.store.close()
 
     assert calls[1] < 5 * calls[0]

@@ -52,7 +52,7 @@ HOUR = 3_600_000
 GOVERNANCE, COMPLIANCE = LockMode.GOVERNANCE, LockMode.COMPLIANCE
 
 
-class Bed:
+class Harness:
     """A bucket with object lock."""
 
     def __init__(self, path: Path) -> None:
@@ -128,31 +128,31 @@ class Bed:
 
 
 @pytest.fixture
-def bed(tmp_path: Path) -> Iterator[Bed]:
-    bed = Bed(tmp_path / "catalog")
-    yield bed
-    bed.store.close()
+def harness(tmp_path: Path) -> Iterator[Harness]:
+    harness = Harness(tmp_path / "catalog")
+    yield harness
+    harness.store.close()
 
 
 @pytest.mark.parametrize("mode", LockMode)
-def test_a_retained_version_stays_until_its_time(bed: Bed, mode: LockMode) -> None:
+def test_a_retained_version_stays_until_its_time(harness: Harness, mode: LockMode) -> None:
     """Only GOVERNANCE can be bypassed. A delete marker can always be added."""
-    version = bed.put(ObjectLock(mode, NOW + HOUR))
-    other = bed.put()
-    assert bed.delete(version) is Rejection.OBJECT_LOCKED
-    assert bed.delete(version, now_ms=0) is Rejection.DELETE_NEEDS_TIME
+    version = harness.put(ObjectLock(mode, NOW + HOUR))
+    other = harness.put()
+    assert harness.delete(version) is Rejection.OBJECT_LOCKED
+    assert harness.delete(version, now_ms=0) is Rejection.DELETE_NEEDS_TIME
     entries = (DeleteEntry(key="k", version=version), DeleteEntry(key="k", version=other))
     many = DeleteObjects(access_key=ROOT, bucket="bucket", entries=entries, modified_ms=NOW)
-    assert bed.do(many) == DeletedMany(
+    assert harness.do(many) == DeletedMany(
         outcomes=(Rejection.OBJECT_LOCKED, Deleted(version=other, is_marker=False))
     )
-    marker = bed.delete(None)
+    marker = harness.delete(None)
     assert isinstance(marker, Deleted)
     assert marker.is_marker
-    lifted = bed.delete(version, bypasses=True)
+    lifted = harness.delete(version, bypasses=True)
     if mode is COMPLIANCE:
         assert lifted is Rejection.OBJECT_LOCKED
-        lifted = bed.delete(version, NOW + HOUR)
+        lifted = harness.delete(version, NOW + HOUR)
     assert lifted == Deleted(version=version, is_marker=False)
 
 
@@ -161,50 +161,50 @@ def test_a_retained_version_stays_until_its_time(bed: Bed, mode: LockMode) -> No
     [(GOVERNANCE, True, False, False, False), (COMPLIANCE, True, False, False, False)],
 )
 def test_retention_only_grows(
-    bed: Bed, mode: LockMode, later: bool, shorter: bool, other: bool, none: bool
+    harness: Harness, mode: LockMode, later: bool, shorter: bool, other: bool, none: bool
 ) -> None:
     """A retention can only be extended in its own mode, unless GOVERNANCE is bypassed."""
-    bed.put()
-    assert bed.lock() is None
-    assert bed.retain(mode, NOW) is Rejection.RETENTION_IN_THE_PAST
-    assert isinstance(bed.retain(mode, NOW + 2 * HOUR), Stored)
+    harness.put()
+    assert harness.lock() is None
+    assert harness.retain(mode, NOW) is Rejection.RETENTION_IN_THE_PAST
+    assert isinstance(harness.retain(mode, NOW + 2 * HOUR), Stored)
     another = COMPLIANCE if mode is GOVERNANCE else GOVERNANCE
     steps = ((mode, 3, later), (mode, 1, shorter), (another, 9, other), (None, 0, none))
     for kind, hours, is_allowed in steps:
-        result = bed.retain(kind, NOW + hours * HOUR if kind else 0)
+        result = harness.retain(kind, NOW + hours * HOUR if kind else 0)
         assert isinstance(result, Stored) is is_allowed, (kind, hours)
-    assert bed.lock() == ObjectLock(mode, NOW + 3 * HOUR)
-    lifted = bed.retain(None, 0, bypasses=True)
+    assert harness.lock() == ObjectLock(mode, NOW + 3 * HOUR)
+    lifted = harness.retain(None, 0, bypasses=True)
     assert isinstance(lifted, Stored) is (mode is GOVERNANCE)
-    assert isinstance(bed.retain(GOVERNANCE, NOW + 9 * HOUR, now_ms=NOW + 4 * HOUR), Stored)
+    assert isinstance(harness.retain(GOVERNANCE, NOW + 9 * HOUR, now_ms=NOW + 4 * HOUR), Stored)
 
 
-def test_a_legal_hold_has_no_end(bed: Bed) -> None:
+def test_a_legal_hold_has_no_end(harness: Harness) -> None:
     """A legal hold is independent of retention, and lasts until it is removed."""
-    version = bed.put()
-    assert isinstance(bed.hold(True), Stored)
-    assert bed.delete(version, NOW + 1000 * DAY_MS, bypasses=True) is Rejection.OBJECT_LOCKED
-    assert isinstance(bed.retain(GOVERNANCE, NOW + HOUR), Stored)
-    assert bed.lock() == ObjectLock(GOVERNANCE, NOW + HOUR, legal_hold=True)
-    assert isinstance(bed.hold(False), Stored)
-    assert bed.lock() == ObjectLock(GOVERNANCE, NOW + HOUR, legal_hold=False)
-    assert isinstance(bed.delete(version, NOW + HOUR), Deleted)
+    version = harness.put()
+    assert isinstance(harness.hold(True), Stored)
+    assert harness.delete(version, NOW + 1000 * DAY_MS, bypasses=True) is Rejection.OBJECT_LOCKED
+    assert isinstance(harness.retain(GOVERNANCE, NOW + HOUR), Stored)
+    assert harness.lock() == ObjectLock(GOVERNANCE, NOW + HOUR, legal_hold=True)
+    assert isinstance(harness.hold(False), Stored)
+    assert harness.lock() == ObjectLock(GOVERNANCE, NOW + HOUR, legal_hold=False)
+    assert isinstance(harness.delete(version, NOW + HOUR), Deleted)
 
 
-def test_new_versions_get_the_default(bed: Bed) -> None:
+def test_new_versions_get_the_default(harness: Harness) -> None:
     """The default applies to plain and multipart objects without a retention, but not to
     markers.
     """
-    bed.set_default(DefaultRetention(COMPLIANCE, 2, 0))
-    bed.put()
-    assert bed.lock() == ObjectLock(COMPLIANCE, NOW + 2 * DAY_MS)
-    bed.put(ObjectLock(GOVERNANCE, NOW + HOUR))
-    assert bed.lock() == ObjectLock(GOVERNANCE, NOW + HOUR)
-    bed.put(ObjectLock(legal_hold=True))
-    assert bed.lock() == ObjectLock(COMPLIANCE, NOW + 2 * DAY_MS, legal_hold=True)
-    marker = bed.delete(None)
+    harness.set_default(DefaultRetention(COMPLIANCE, 2, 0))
+    harness.put()
+    assert harness.lock() == ObjectLock(COMPLIANCE, NOW + 2 * DAY_MS)
+    harness.put(ObjectLock(GOVERNANCE, NOW + HOUR))
+    assert harness.lock() == ObjectLock(GOVERNANCE, NOW + HOUR)
+    harness.put(ObjectLock(legal_hold=True))
+    assert harness.lock() == ObjectLock(COMPLIANCE, NOW + 2 * DAY_MS, legal_hold=True)
+    marker = harness.delete(None)
     assert isinstance(marker, Deleted)
-    assert bed.delete(marker.version) == marker
+    assert harness.delete(marker.version) == marker
 
     hold = ObjectLock(legal_hold=False)
     create = CreateUpload(
@@ -216,7 +216,7 @@ def test_new_versions_get_the_default(bed: Bed) -> None:
         headers=PLAIN,
         lock=hold,
     )
-    created = bed.do(create)
+    created = harness.do(create)
     assert isinstance(created, UploadCreated)
     upload = created.upload
     part = UploadPart(
@@ -231,9 +231,9 @@ def test_new_versions_get_the_default(bed: Bed) -> None:
         sent=None,
         whole=CHECKSUM,
     )
-    assert isinstance(bed.do(part), Stored)
+    assert isinstance(harness.do(part), Stored)
     parts = (ListedPart(number=1, etag=MD5.hex()),)
-    done = bed.do(
+    done = harness.do(
         CompleteUpload(
             access_key=ROOT,
             bucket="bucket",
@@ -244,50 +244,50 @@ def test_new_versions_get_the_default(bed: Bed) -> None:
         )
     )
     assert isinstance(done, Stored)
-    assert bed.lock("a") == ObjectLock(COMPLIANCE, NOW + HOUR + 2 * DAY_MS, legal_hold=False)
+    assert harness.lock("a") == ObjectLock(COMPLIANCE, NOW + HOUR + 2 * DAY_MS, legal_hold=False)
 
 
-def test_lifecycle_rules_leave_locked_versions(bed: Bed) -> None:
+def test_lifecycle_rules_leave_locked_versions(harness: Harness) -> None:
     """A lifecycle rule waits until the retention ends."""
-    old = bed.put(ObjectLock(GOVERNANCE, NOW + 9 * DAY_MS))
-    bed.put()
+    old = harness.put(ObjectLock(GOVERNANCE, NOW + 9 * DAY_MS))
+    harness.put()
     rule = LifecycleRule(name="r", is_enabled=True, noncurrent_days=1)
     setting = BucketSetting.LIFECYCLE
-    bed.do(
+    harness.do(
         PutBucketSetting(
             access_key=ROOT, bucket="bucket", setting=setting, document=pack_rules((rule,))
         )
     )
     for days, is_done in ((5, False), (10, True)):
         due = (DueVersion("k", 0, old),)
-        result = bed.do(Expire(bucket="bucket", now_ms=NOW + days * DAY_MS, versions=due))
+        result = harness.do(Expire(bucket="bucket", now_ms=NOW + days * DAY_MS, versions=due))
         assert result == Done(existed=is_done)
 
 
-def test_a_bucket_keeps_its_lock_and_its_versions(bed: Bed) -> None:
+def test_a_bucket_keeps_its_lock_and_its_versions(harness: Harness) -> None:
     """Versioning cannot be suspended. An unversioned bucket and its objects cannot be locked."""
-    assert bed.state(Versioning.SUSPENDED) is Rejection.BUCKET_STATE
-    bed.do(create_bucket("plain"))
+    assert harness.state(Versioning.SUSPENDED) is Rejection.BUCKET_STATE
+    harness.do(create_bucket("plain"))
     setting = BucketSetting.OBJECT_LOCK
     for bucket, document in (("plain", pack_retention(None)), ("bucket", None)):
         command = PutBucketSetting(
             access_key=ROOT, bucket=bucket, setting=setting, document=document
         )
-        assert bed.do(command) is Rejection.BUCKET_STATE
+        assert harness.do(command) is Rejection.BUCKET_STATE
     locked = replace(put("k", bucket="plain"), lock=ObjectLock(legal_hold=True))
-    assert bed.do(locked) is Rejection.BUCKET_WITHOUT_LOCK
+    assert harness.do(locked) is Rejection.BUCKET_WITHOUT_LOCK
     past = replace(put("k"), modified_ms=NOW, lock=ObjectLock(GOVERNANCE, NOW - 1))
-    assert bed.do(past) is Rejection.RETENTION_IN_THE_PAST
+    assert harness.do(past) is Rejection.RETENTION_IN_THE_PAST
 
 
-def test_a_default_ends_at_a_time_that_a_row_can_hold(bed: Bed) -> None:
+def test_a_default_ends_at_a_time_that_a_row_can_hold(harness: Harness) -> None:
     """No time in a command may yield an undecodable row, which would corrupt every node."""
     last_ms = (1 << 63) - 1
-    bed.set_default(DefaultRetention(COMPLIANCE, 2, 0))
+    harness.set_default(DefaultRetention(COMPLIANCE, 2, 0))
 
-    bed.do(replace(put("k"), modified_ms=last_ms))
+    harness.do(replace(put("k"), modified_ms=last_ms))
 
-    assert bed.lock() == ObjectLock(COMPLIANCE, last_ms)
+    assert harness.lock() == ObjectLock(COMPLIANCE, last_ms)
 
 
 def test_other_bytes_are_no_default() -> None:

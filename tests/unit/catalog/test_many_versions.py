@@ -21,7 +21,7 @@ from tests.support.samples.catalog import (
 )
 
 
-def test_versions_go_newest_first_without_a_step_for_each_pair(tmp_path: Path) -> None:
+def test_deleting_versions_newest_first_takes_linear_time(tmp_path: Path) -> None:
     """Tools empty a bucket in listing order, so deleting newest first must take linear time."""
     count, log = 300, Log()
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:

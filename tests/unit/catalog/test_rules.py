@@ -196,7 +196,7 @@ def test_a_leaving_member_counts_for_no_blob_quorum(
     assert enough or result is Rejection.HOLDERS_TOO_FEW
 
 
-def test_a_blob_is_named_once(catalog: Catalog) -> None:
+def test_forgotten_blob_cannot_be_referenced_again(catalog: Catalog) -> None:
     """A forgotten blob cannot be referenced again, because its files may be deleted."""
     named = catalog.do(put("a", blob_body(1)))
     while_there = catalog.do(put("b", blob_body(1)))
@@ -208,7 +208,7 @@ def test_a_blob_is_named_once(catalog: Catalog) -> None:
     assert after is Rejection.BLOB_ALREADY_NAMED
 
 
-def test_a_blob_below_the_floor_is_not_named(catalog: Catalog) -> None:
+def test_blob_below_the_gc_watermark_is_rejected(catalog: Catalog) -> None:
     """A blob that the GC may delete cannot be referenced, even after its tombstone is gone."""
     catalog.do(put("a", blob_body(1)))
     catalog.do(delete("a"))
@@ -221,7 +221,7 @@ def test_a_blob_below_the_floor_is_not_named(catalog: Catalog) -> None:
         assert view.sweep_floor() == 2
 
 
-def test_the_floor_never_passes_the_log(catalog: Catalog) -> None:
+def test_gc_watermark_never_passes_the_log(catalog: Catalog) -> None:
     """A watermark beyond the log would reject every upload."""
     result = catalog.do(RaiseSweepFloor(floor_index=1 << 60))
 
@@ -297,7 +297,7 @@ def test_refusals_of_copies_in_their_order(catalog: Catalog) -> None:
     assert catalog.do(replace(conditional, source_condition=SOURCE_ALWAYS)) is IF_NONE_MATCH
 
 
-def test_delete_objects_judges_each_key_alone(catalog: Catalog) -> None:
+def test_delete_objects_decides_each_key_independently(catalog: Catalog) -> None:
     """A batch delete is atomic per key and reports each key's outcome."""
     for number, key in enumerate(("a", "b", "c"), 1):
         catalog.do(put(key, inline_body(number)))
@@ -390,7 +390,7 @@ def test_a_late_report_of_a_node_changes_nothing(catalog: Catalog) -> None:
         assert [row.blob for row in view.owed(node)] == [blob_id(1)]
 
 
-def test_a_reported_copy_is_owed_no_more_and_a_lost_one_again(catalog: Catalog) -> None:
+def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
     """A member's own reports maintain its list of missing replicas."""
     catalog.do(put("a", blob_body(1, NODES[:2])))
     node = NODES[2]
@@ -423,7 +423,7 @@ def test_a_report_gives_the_digest_of_earlier_releases(catalog: Catalog) -> None
         assert view.digests().chain.hex() == "b1208c251cfe897e87ddb7ace9902076"
 
 
-def test_a_blob_that_a_new_member_could_not_get_is_owed(tmp_path: Path) -> None:
+def test_blob_that_a_new_member_could_not_fetch_is_recorded_as_missing(tmp_path: Path) -> None:
     """P12: otherwise the member would count as in sync, and the blob's holder could leave."""
     catalog = Catalog(tmp_path / "catalog", 1)
     catalog.do(put("a", blob_body(1, NODES[:1])))
@@ -530,7 +530,8 @@ from dataclasses import replace
 from pathlib import Path
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from tests.support.samples.catalog import COMMANDS, Log, blob_body, create_bucket, formation, member, put, run
+from tests.support.samples.catalog import COMMANDS, Log, blob_body, create_bucket, formation
+from tests.support.samples.catalog import member, put, run
 
 nodes = tuple(NodeId(f"n{number}@{number:016x}") for number in range(1, 10))
 record = replace(formation(), members=tuple(member(node) for node in nodes))

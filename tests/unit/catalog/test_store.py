@@ -281,7 +281,7 @@ def test_entries_of_no_operations_move_the_index_alone(path: Path) -> None:
     assert store.apply([]) == []
 
 
-def test_a_command_that_is_none_is_refused_and_remembered(path: Path) -> None:
+def test_undecodable_command_is_rejected_and_the_result_stored(path: Path) -> None:
     """Bytes that are not a command in any release never stop the cluster."""
     log = Log()
     store = CatalogStore.create(path, formation())
@@ -419,7 +419,7 @@ def test_a_learner_reports_copies_before_it_is_a_member(path: Path) -> None:
         assert view.report_sequence(NODES[2]) == 1
 
 
-def test_who_was_removed_is_remembered(path: Path) -> None:
+def test_removed_incarnations_are_recorded(path: Path) -> None:
     """A removed incarnation never rejoins. Its name can, unless it was decommissioned."""
     log = Log()
     store = CatalogStore.create(path, formation(3))
@@ -449,7 +449,7 @@ def test_who_was_removed_is_remembered(path: Path) -> None:
         assert view.removals()[0].node == NodeId(f"n9@{0:016x}")
 
 
-def test_a_long_owed_list_goes_by_and_by(path: Path) -> None:
+def test_long_missing_replica_list_is_deleted_incrementally(path: Path) -> None:
     """P17: a long missing-replica list is deleted incrementally, and identically on all nodes."""
     log, count = Log(), 700
     one = CatalogStore.create(path, formation(3))
@@ -479,7 +479,7 @@ def test_a_long_owed_list_goes_by_and_by(path: Path) -> None:
         assert view.scan_digest() == view.digests().record_sum
 
 
-def test_owed_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
+def test_missing_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
     """Resync and GC can page through lists of any length to the end."""
     log = Log()
     store = CatalogStore.create(path, formation())
@@ -507,7 +507,9 @@ def test_owed_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
     assert [row.blob for row in forgotten] == [blob_id(number) for number in numbers]
 
 
-def test_old_forgotten_rows_go_with_new_ones(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_forgotten_rows_are_purged_by_new_ones(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The list of forgotten blobs is bounded, and every node drops the same rows."""
     monkeypatch.setattr("sos.catalog.store.blob_writer.FORGOTTEN_ENTRIES", 3)
     log = Log()
@@ -666,7 +668,7 @@ def test_a_crash_before_the_pointer_leaves_the_old_generation(tmp_path: Path, pa
     assert (store.generation, (path / "2").exists()) == (1, False)
 
 
-def test_a_rotten_snapshot_fails_its_scan(tmp_path: Path, path: Path) -> None:
+def test_corrupt_snapshot_fails_its_scan(tmp_path: Path, path: Path) -> None:
     """P11: every record of a snapshot, and their sum, is verified before the install."""
     log = Log()
     store = CatalogStore.create(path, formation())
@@ -693,7 +695,7 @@ for line in sys.stdin:
 """
 
 
-def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
+def test_startup_removes_a_partial_snapshot(path: Path) -> None:
     """P14: the node may now catch up from the log, and no later fetch would remove the file."""
     CatalogStore.create(path, formation()).close()
     (path / "incoming").mkdir()
@@ -704,7 +706,7 @@ def test_a_start_removes_a_copy_that_was_on_its_way(path: Path) -> None:
     assert list(path.glob("incoming/*")) == []
 
 
-def test_a_commit_without_memory_blames_no_disk(
+def test_commit_without_memory_is_not_a_disk_error(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node refuses to start after two exits with code 74, which is meant for disk faults."""
@@ -796,16 +798,16 @@ def _with_small_body(path: Path, members: int = 3) -> tuple[CatalogStore, bytes,
 
 def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
     """Invert bytes of a value in the file while the catalog is open."""
-    rotten = bytearray(value)
+    corrupt = bytearray(value)
     for span in spans:
-        rotten[span] = bytes(byte ^ 0xFF for byte in value[span])
-    write_over(store.file, value, bytes(rotten))
+        corrupt[span] = bytes(byte ^ 0xFF for byte in value[span])
+    write_over(store.file, value, bytes(corrupt))
 
 
 @pytest.mark.parametrize(
     "span", [slice(2, 3), slice(11, 12), slice(900, 1412)], ids=["checksum", "count", "sector"]
 )
-def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
+def test_corrupt_inline_body_is_restored(path: Path, span: slice) -> None:
     """Restoring the row changes no digest."""
     store, row_key, value = _with_small_body(path)
     with store.view() as view:
@@ -820,7 +822,7 @@ def test_a_rotten_small_body_is_put_back(path: Path, span: slice) -> None:
         assert (view.digests(), view.scan_digest()) == (digests, digests.record_sum)
 
 
-def test_a_start_leaves_a_rotten_small_body_to_the_other_members(path: Path) -> None:
+def test_startup_tolerates_a_repairable_inline_body(path: Path) -> None:
     """Only a start tolerates the body. `sos recover` must not consider that catalog intact."""
     store, _, value = _with_small_body(path)
     _overwrite(store, value, slice(900, 901))
@@ -842,9 +844,9 @@ def test_a_start_leaves_a_rotten_small_body_to_the_other_members(path: Path) -> 
         (3, slice(2, 3), ()),
         (3, slice(9, 10), ()),
     ],
-    ids=["alone", "it ended for damage", "the sum cannot tell", "perhaps no small body"],
+    ids=["alone", "exited for corruption", "sum is inconclusive", "maybe not an inline body"],
 )
-def test_a_start_is_still_refused_for_a_rotten_small_body(
+def test_startup_fails_for_an_unrepairable_inline_body(
     path: Path, members: int, span: slice, marks: tuple[str, ...]
 ) -> None:
     store, _, value = _with_small_body(path, members)
@@ -857,7 +859,7 @@ def test_a_start_is_still_refused_for_a_rotten_small_body(
         probe(path, will_serve=True)
 
 
-def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> None:
+def test_inline_body_with_zeroed_sectors_is_restored(path: Path) -> None:
     store, row_key, value = _with_small_body(path)
     write_over(store.file, value, value[:496].ljust(len(value), b"\0"))
 
@@ -875,9 +877,9 @@ def test_a_small_body_whose_later_sectors_are_zeroed_is_put_back(path: Path) -> 
         ((slice(2, 3), slice(900, 901)), 1),
         ((slice(900, 1413),), 1),
     ],
-    ids=["of another time", "of another time, no checksum", "nothing to tell by", "too much"],
+    ids=["stale", "stale without checksum", "unidentifiable", "too much damage"],
 )
-def test_a_row_that_may_not_be_the_original_is_not_put_back(
+def test_row_that_may_not_be_the_original_is_not_restored(
     path: Path, spans: tuple[slice, ...], count: int
 ) -> None:
     """A reference count from another index would free the body too early or never."""
@@ -891,7 +893,7 @@ def test_a_row_that_may_not_be_the_original_is_not_put_back(
     assert stop.value.exit_code == EXIT_DAMAGE
 
 
-def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
+def test_searches_in_other_tables_tolerate_a_corrupt_inline_body(path: Path) -> None:
     """Gateways poll the neighbouring tables every second, which must not stop the node."""
     store, log = CatalogStore.create(path, formation()), Log()
     body = bytes(range(256)) * 12
@@ -908,7 +910,7 @@ def test_searches_in_other_tables_pass_a_rotten_small_body(path: Path) -> None:
                 search()
 
 
-def test_who_asks_for_a_file_passes_a_rotten_small_body(path: Path) -> None:
+def test_blob_file_lookup_tolerates_a_corrupt_inline_body(path: Path) -> None:
     """The GC and holder reports look up forgotten blobs, and must not trip over inline bodies."""
     store, log = CatalogStore.create(path, formation()), Log()
     body, forgotten = bytes(range(256)) * 12, blob_id(2)
@@ -922,7 +924,7 @@ def test_who_asks_for_a_file_passes_a_rotten_small_body(path: Path) -> None:
         assert _unnamed(view, [forgotten]) == [forgotten]
 
 
-def test_a_key_that_rotted_into_the_table_of_small_bodies_is_noticed(path: Path) -> None:
+def test_key_corrupted_into_the_inline_table_is_detected(path: Path) -> None:
     """The two table prefixes differ by one bit, and a blob without a row would lose its file."""
     store = CatalogStore.create(path, formation())
     run(store, Log(), create_bucket(), put("key", blob_body(1)))
@@ -996,7 +998,7 @@ def test_a_gateway_that_spins_is_killed_but_much_later() -> None:
         (lmdb.BadValsizeError, lmdb.BadValsizeError),
     ],
 )
-def test_what_lmdb_tells_a_reader(
+def test_lmdb_errors_are_translated_for_readers(
     path: Path,
     monkeypatch: pytest.MonkeyPatch,
     raised: type[lmdb.Error],
@@ -1167,7 +1169,7 @@ def test_a_shortage_in_lmdb_is_no_damage(
     assert is_shortage(raised.value)
 
 
-def test_a_thread_that_cannot_be_had_is_a_shortage() -> None:
+def test_failure_to_start_a_thread_is_a_shortage() -> None:
     """The core starts the first thread of its pool for a snapshot, and that can fail."""
     before = threading.stack_size(1 << 62)
     try:

@@ -236,7 +236,7 @@ def test_the_bytes_of_parts_go_with_what_named_them(catalog: Catalog, ends_by: s
         assert view.upload(upload) is None
 
 
-def test_many_parts_are_let_go_with_the_entries_that_follow(catalog: Catalog) -> None:
+def test_many_parts_are_released_incrementally(catalog: Catalog) -> None:
     """Releasing 10,000 parts in one entry would stall every node, so each entry releases some."""
     upload, count = catalog.create(), PARTS_RELEASED_MAX * 2 + 10
     for number in range(1, count + 1):
@@ -251,7 +251,7 @@ def test_many_parts_are_let_go_with_the_entries_that_follow(catalog: Catalog) ->
     assert left == [count - PARTS_RELEASED_MAX, 10, 0, 0]
 
 
-def test_what_ended_is_answered_the_same_for_a_day(catalog: Catalog) -> None:
+def test_finished_upload_repeats_its_result_for_a_day(catalog: Catalog) -> None:
     """A repeated Complete or Abort gets the same result. After a day, the upload is unknown."""
     upload = catalog.create()
     catalog.part(upload, 1, None)
@@ -321,7 +321,7 @@ def test_uploads_of_long_keys_are_listed_in_order(catalog: Catalog) -> None:
         assert (some.last_key, some.last_upload) == (keys[4], uploads[keys[4]])
 
 
-def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalog) -> None:
+def test_removing_many_uploads_of_one_key_takes_linear_time(catalog: Catalog) -> None:
     """Removing thousands of uploads of one key must take linear time."""
     count = 300
     for _ in range(count):
@@ -333,7 +333,7 @@ def test_many_uploads_of_one_key_go_without_a_step_for_each_pair(catalog: Catalo
     assert calls < 200 * count
 
 
-def test_abandoned_uploads_end_at_once_and_go_with_the_entries_that_follow(
+def test_abandoned_uploads_end_at_once_and_are_removed_incrementally(
     catalog: Catalog,
 ) -> None:
     """Removing them in one entry would stall apply. A recreated bucket does not inherit them."""
