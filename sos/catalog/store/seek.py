@@ -56,7 +56,8 @@ def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
     A corrupt inline body that is still within its own table cannot misdirect a search in another
     table. It is tolerated here and left to row repair.
     """
-    if not is_inline_body(row_key, value) or sought.startswith(INLINE):
+    # This inlines ``is_inline_body``, because every PUT of a new key checks two neighbours.
+    if not (row_key.startswith(INLINE) and is_inline_row(value)) or sought.startswith(INLINE):
         unseal(row_key, value)
 
 
