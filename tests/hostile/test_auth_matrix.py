@@ -19,7 +19,8 @@ from botocore.credentials import Credentials as BotoCredentials
 
 from sos.catalog.schema.commands import CreateAccessKey, CreateAccount
 from sos.catalog.schema.model import AccessKeyId, AccountId
-from sos.s3.routing.target import SELECTORS, Kind, S3Settings
+from sos.s3.routing.registry import DECLARATIONS
+from sos.s3.routing.target import PREFLIGHT, SELECTORS, UNSUPPORTED, S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
 from tests.support.s3.raw_client import (
     V2_SIGNED,
@@ -47,7 +48,7 @@ from tests.support.s3.routes import (
 )
 
 OTHER_ACCOUNT = AccountId("0b" * 32)
-ABOUT_BUCKETS = (Kind.HEAD_BUCKET, Kind.GET_BUCKET_LOCATION, Kind.GET_BUCKET_VERSIONING)
+ABOUT_BUCKETS = ("HeadBucket", "GetBucketLocation", "GetBucketVersioning")
 CONTENT = b"for the owner alone"
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 Query = tuple[tuple[str, str], ...]
@@ -72,7 +73,7 @@ def one_of_each_kind(bucket: str) -> list[Route]:
     return [
         replace(route, path=route.path.replace(BUCKET, bucket))
         for kind, route in ROUTES.items()
-        if kind is not Kind.PREFLIGHT
+        if kind != PREFLIGHT
     ]
 
 
@@ -221,13 +222,13 @@ def test_the_gate_opens_to_the_owner(client: RawClient) -> None:
 
 
 # --- the matrix: every kind of request, by every kind of credential ---------------------------------
-def expected(kind: Kind, form: str) -> tuple[int, str]:
+def expected(kind: str, form: str) -> tuple[int, str]:
     """What a request with right credentials of this form is answered."""
     route = ROUTES[kind]
     owner = (route.status, route.code)
-    if kind is Kind.PREFLIGHT:
+    if kind == PREFLIGHT:
         return owner  # browsers ask without credentials
-    if kind is Kind.POST_OBJECT:
+    if kind == "PostObject":
         return owner if form in POSTED else (400, "MalformedPOSTRequest")
     if form == "none" or form in POSTED:
         return 403, "AccessDenied"
@@ -235,17 +236,17 @@ def expected(kind: Kind, form: str) -> tuple[int, str]:
         return 403, "AccessDenied"
     if form in NEVER:
         return 400, NEVER[form]
-    if form in CHUNKED and kind not in UPLOADS and kind is not Kind.UNSUPPORTED:
+    if form in CHUNKED and kind not in UPLOADS and kind != UNSUPPORTED:
         return 400, "InvalidRequest"
     return owner
 
 
 def test_every_kind_of_request_is_in_the_matrix() -> None:
     """A route that nobody thought of here may have a door of its own."""
-    assert set(ROUTES) == set(Kind)
+    assert set(ROUTES) == {PREFLIGHT, UNSUPPORTED, *(each.label for each in DECLARATIONS)}
     for kind, route in ROUTES.items():
         found = find_target(route.method, route.target, dict(route.headers))
-        assert found.kind is kind
+        assert found.label == kind
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -259,7 +260,7 @@ def test_right_and_wrong_credentials_on_every_route(
         applied = endpoint.store.applied()
         wrong = send(client, route, GUESSED)
         assert endpoint.store.applied() == applied, (kind, wrong)
-        if kind is not Kind.PREFLIGHT:
+        if kind != PREFLIGHT:
             assert wrong.status in (400, 403), (kind, wrong)
         assert CONTENT not in wrong.body
 
@@ -279,7 +280,7 @@ def test_sigv2_can_be_turned_off(tmp_path):
         before = _state(endpoint)
         for form in SIGV2:
             for kind, route in ROUTES.items():
-                if kind is Kind.PREFLIGHT or (kind is Kind.POST_OBJECT) != (form in POSTED):
+                if kind == PREFLIGHT or (kind == "PostObject") != (form in POSTED):
                     continue
                 answer = FORMS[form](client, route, OWNER)
                 assert answer.status == 400, (form, kind, answer)
@@ -307,13 +308,13 @@ def test_a_sigv2_url_opens_no_sub_resource(endpoint, client):
 
 
 # Who else has a key: what it is made with, and whether it may ask for what a route asks of ``guarded/secret``.
-CALLERS: dict[str, tuple[dict[str, object], Callable[[Kind], bool]]] = {
-    "another account": ({"account": OTHER_ACCOUNT}, lambda kind: kind is Kind.LIST_BUCKETS),
+CALLERS: dict[str, tuple[dict[str, object], Callable[[str], bool]]] = {
+    "another account": ({"account": OTHER_ACCOUNT}, lambda kind: kind == "ListBuckets"),
     "key for reading": ({"read_only": True}, lambda kind: ROUTES[kind].reads),
-    "key of another bucket": ({"buckets": ("other",)}, lambda kind: kind is Kind.LIST_BUCKETS),
+    "key of another bucket": ({"buckets": ("other",)}, lambda kind: kind == "ListBuckets"),
     "key of another prefix": (
         {"prefixes": ("in/",)},
-        lambda kind: kind in (Kind.LIST_BUCKETS, *ABOUT_BUCKETS),
+        lambda kind: kind in ("ListBuckets", *ABOUT_BUCKETS),
     ),
 }
 
@@ -328,15 +329,15 @@ def test_keys_that_may_less(endpoint: Endpoint, client: RawClient, caller: str) 
         endpoint.start(endpoint.link.propose(command)).result(10)
     credentials = Credentials(access_key=key, secret_key="s")
     for kind, route in ROUTES.items():
-        if kind in (Kind.PREFLIGHT, Kind.UNSUPPORTED):
+        if kind in (PREFLIGHT, UNSUPPORTED):
             continue  # the same for everybody: without credentials; refused before it is known what it is
-        answer = FORMS["form" if kind is Kind.POST_OBJECT else "header"](client, route, credentials)
+        answer = FORMS["form" if kind == "PostObject" else "header"](client, route, credentials)
         code = "" if route.method == "HEAD" else answer.code
         if may(kind):
             assert (answer.status, code) == (route.status, route.code), (kind, answer)
-        elif kind is Kind.CREATE_BUCKET and caller == "another account":
+        elif kind == "CreateBucket" and caller == "another account":
             assert (answer.status, code) == (409, "BucketAlreadyExists")
-        elif kind is Kind.DELETE_OBJECTS and answer.status == 200:
+        elif kind == "DeleteObjects" and answer.status == 200:
             assert b"<Code>AccessDenied</Code>" in answer.body  # of each key
         else:
             assert answer.status == 403, (kind, answer)

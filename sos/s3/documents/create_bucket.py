@@ -20,7 +20,7 @@ from sos.s3.errors import (
 from sos.s3.protocol.xml import local_name, parse_document
 
 if TYPE_CHECKING:
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
 
 _ANY_REGION_HINT: Final = "Nodes started with --s3-any-region true accept every constraint."
 _NEEDS_OWNERSHIP: Final = (

@@ -16,6 +16,7 @@ from sos.s3.protocol.xml import XmlNode, child_texts, document, element, parse_d
 
 Tags = tuple[tuple[str, str], ...]
 
+TAGGING_HEADER: Final = "x-amz-tagging"
 OBJECT_TAGS_MAX: Final = 10
 BUCKET_TAGS_MAX: Final = 50
 _KEY_UNITS_MAX: Final = 128
@@ -26,7 +27,7 @@ _RESERVED: Final = "aws:"
 
 def parse_tags(headers: Mapping[str, str]) -> Tags:
     """The tags that a request brings. Raises: as ``parse_tagging_header``."""
-    text = headers.get("x-amz-tagging")
+    text = headers.get(TAGGING_HEADER)
     return parse_tagging_header(text) if text else ()
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.s3.auth.sigv4 import Payload
@@ -18,11 +18,24 @@ from sos.s3.errors import (
     MaxMessageLengthExceeded,
     MissingContentLength,
 )
-from sos.s3.protocol.checksums import parse_digests
-from sos.s3.routing.operations import BodyPlan
-from sos.s3.routing.target import S3Settings
+from sos.s3.protocol.checksums import DigestPlan, parse_digests
+from sos.s3.settings import S3Settings
 
 _DIGITS: Final = re.compile(r"\d{1,19}", re.ASCII)
+
+
+class BodyPlan(NamedTuple):
+    """How to read a request body. It is a named tuple because every upload creates one.
+
+    ``size_bytes`` is the decoded size, or None if it was not announced (superset mode only).
+    ``bytes_max`` is enforced while reading. ``is_chunked`` means aws-chunked framing.
+    """
+
+    payload: Payload
+    digests: DigestPlan
+    size_bytes: int | None
+    bytes_max: int
+    is_chunked: bool
 
 
 def has_body(headers: Mapping[str, str]) -> bool:

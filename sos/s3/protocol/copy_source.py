@@ -9,15 +9,26 @@ among them (``Admission.source_access``).
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.errors import InvalidArgument, InvalidURI, KeyTooLongError
 from sos.s3.http.head import percent_decode
-from sos.s3.routing.operations import CopySource
 
 _VERSION_MARK: Final = "?versionId="
 _LITERAL_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
+
+
+class CopySource(NamedTuple):
+    """The object that ``x-amz-copy-source`` names. ``version_id`` is None for the current version.
+
+    ``alternatives`` are other readings of an ambiguous header, in order of preference.
+    """
+
+    bucket: str
+    key: str
+    version_id: str | None
+    alternatives: tuple[CopySource, ...] = ()
 
 
 def parse_copy_source(text: str) -> CopySource:

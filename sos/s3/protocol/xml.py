@@ -12,7 +12,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from lxml import etree
 
@@ -33,7 +33,9 @@ from sos.s3.http.head import printable
 from sos.s3.protocol.checksums import FULL_OBJECT
 from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml_schema import SCHEMAS, Element
-from sos.s3.routing.operations import ListBuckets
+
+if TYPE_CHECKING:
+    from sos.s3.routing.operations import ListBuckets
 
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'

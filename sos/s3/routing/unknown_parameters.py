@@ -16,27 +16,31 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from sos.s3.routing.declaration import Resource
+from sos.s3.routing.registry import DECLARATIONS
+
 if TYPE_CHECKING:
+    from collections.abc import Container
+
     from sos.s3.http.head import RequestHead
 
 _SIGNATURE_V2: Final = frozenset(
     {"awsaccesskeyid", "expires", "signature", "content-md5", "content-type"}
 )
-_OF_OBJECT_DELETES: Final = frozenset({"versionId"})
-_OF_BUCKET_DELETES: Final = frozenset({"id"})
 # The parameters of implemented operations. Clients send some of them with an empty value.
-_ARGUMENTS: Final = frozenset(
-    {
-        *("bucket-region", "continuation-token", "delimiter", "encoding-type", "fetch-owner"),
-        *("id", "key-marker", "list-type", "marker", "max-buckets", "max-keys", "max-parts"),
-        *("max-uploads", "part-number-marker", "partNumber", "prefix", "start-after"),
-        *("upload-id-marker", "version-id-marker", "versionId"),
-        *("response-cache-control", "response-content-disposition", "response-content-encoding"),
-        *("response-content-language", "response-content-type", "response-expires"),
+_PARAMETERS: Final = frozenset(name for each in DECLARATIONS for name in each.parameters)
+_DELETE_PARAMETERS: Final = {
+    resource: {
+        name
+        for each in DECLARATIONS
+        if each.method == "DELETE" and each.resource is resource
+        for name in each.parameters
     }
-)
+    for resource in Resource
+}
+# If a misspelling of one of these were ignored, a write would hit the whole object.
 _NARROW_A_WRITE: Final = frozenset({"partnumber", "uploadid", "versionid"})
-# Selectors that have a value: of ListDirectoryBuckets, and of MinIO's extensions.
+# ListDirectoryBuckets and some of MinIO's extensions use selectors that have a value.
 _VALUED_ON_BUCKETS: Final = frozenset({"max-directory-buckets", "events", "replication-metrics"})
 _VALUED_ON_OBJECTS: Final = frozenset({"lambdaArn"})
 # Cache busters without a value are numbers, hashes or random tokens: they have more digits.
@@ -52,9 +56,9 @@ def unknown_selector(head: RequestHead, selector: str, *, has_key: bool) -> str:
     is_api_call = "authorization" in head.headers or "amz-sdk-invocation-id" in head.headers
     is_link = is_read and not is_api_call and not selector
     is_strict = is_api_call and head.method == "DELETE"
-    known = _ARGUMENTS
+    known: Container[str] = _PARAMETERS
     if is_strict:
-        known = _OF_OBJECT_DELETES if has_key else _OF_BUCKET_DELETES
+        known = _DELETE_PARAMETERS[Resource.OBJECT if has_key else Resource.BUCKET]
     valued = _VALUED_ON_OBJECTS if has_key else _VALUED_ON_BUCKETS
     for name, value in head.params.items():
         if name == "list-type" and value.isdigit() and value not in ("1", "2"):

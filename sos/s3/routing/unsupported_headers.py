@@ -29,10 +29,9 @@ _REFUSED_PREFIXES: Final = (
 FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
 FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
 _AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
-NO_CONDITIONS: Final[frozenset[str]] = frozenset()
 
 
-def refuse_headers(headers: Mapping[str, str], later: frozenset[str]) -> bool:
+def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool:
     """501 for every header that asks for what we do not do. ``later``: those that are parsed later.
 
     Returns: whether there is an ``If-*`` among these.
@@ -44,15 +43,15 @@ def refuse_headers(headers: Mapping[str, str], later: frozenset[str]) -> bool:
         if name in PLAIN_NAMES:
             continue
         if name.startswith("x-amz-"):
-            if name in _REFUSED or (name.startswith(_REFUSED_PREFIXES) and name not in later):
+            if name in _REFUSED or (name.startswith(_REFUSED_PREFIXES) and name not in accepted):
                 raise FeatureNotImplemented(name)
         elif name.startswith("if-"):
-            if name not in later:
+            if name not in accepted:
                 raise FeatureNotImplemented(name)
             is_conditional = True
         elif (
             name.startswith("x-minio-")
-            and name not in later
+            and name not in accepted
             and headers[name].lower() not in ("", "false")
         ):
             raise FeatureNotImplemented(name)

@@ -56,7 +56,7 @@ from sos.s3.protocol.form import FormParser, parse_boundary
 from sos.s3.protocol.version_ids import parse_place_id, parse_version_id
 from sos.s3.protocol.xml import parse_delete, parse_versioning, render_error
 from sos.s3.routing.parsing import parse_operation
-from sos.s3.routing.target import Kind, S3Settings, parse_target
+from sos.s3.routing.target import S3Settings, parse_target
 from tests.support.fuzz.frames import DECODERS
 from tests.support.s3.chunks import TRAILER, decode
 
@@ -65,7 +65,7 @@ SECRET: Final = bytes(range(32))
 SETTINGS: Final = S3Settings(domains=("s3.example.com",))
 DECODED_BYTES: Final = 16
 BOUNDARY: Final = b"edge"
-_WITHOUT_OPERATION: Final = frozenset({Kind.POST_OBJECT, Kind.PREFLIGHT})
+_WITHOUT_OPERATION: Final = frozenset({"PostObject", "Preflight"})
 
 
 def verdict(parser: Callable[[bytes], object], data: bytes) -> str:
@@ -88,7 +88,7 @@ def _head(data: bytes) -> RequestHead:
 def _operation(data: bytes) -> object:
     head = _head(data)
     target = parse_target(head, SETTINGS)
-    if target.kind in _WITHOUT_OPERATION:
+    if target.label in _WITHOUT_OPERATION:
         return target
     payload = parse_payload(head.headers.get("x-amz-content-sha256", "UNSIGNED-PAYLOAD"))
     for presigned in (False, True):

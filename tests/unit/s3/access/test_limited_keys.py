@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import get_args
 
 import pytest
 
@@ -11,6 +10,7 @@ from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.s3.access.limited_keys import allows_key, check_limits, is_limited
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
+from sos.s3.routing.registry import DECLARATIONS
 from tests.support.s3.requests import find_operation
 
 SIZE = {"content-length": "0"}
@@ -74,7 +74,7 @@ def allows(key, operation):
 
 def test_no_operation_is_left_out() -> None:
     """A new operation is refused to limited keys until somebody says what it is; this table says it of all."""
-    assert set(get_args(ops.Operation)) == set(REQUESTS)
+    assert {each.operation for each in DECLARATIONS if each.parse} == set(REQUESTS)
 
 
 @pytest.mark.parametrize("kind", REQUESTS, ids=lambda kind: kind.__name__)

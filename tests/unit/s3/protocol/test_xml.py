@@ -48,7 +48,7 @@ from sos.s3.routing.operations import (
     ListObjectsV2,
     ListObjectVersions,
 )
-from sos.s3.routing.target import TRUTHFUL_ON_BUCKETS
+from sos.s3.routing.operations.bucket_config import SUBRESOURCES
 from tests.support.s3.requests import find_operation, refusal
 
 OWNER = "a" * 64
@@ -414,7 +414,7 @@ def subresource(target: str) -> GetSubresource:
     return operation
 
 
-@pytest.mark.parametrize("selector", sorted(TRUTHFUL_ON_BUCKETS - {"uploads"}))
+@pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
 def test_truth_about_buckets(selector: str) -> None:
     """1.4: what is not configured is told as AWS tells it."""
     status, name = TRUTH[selector]

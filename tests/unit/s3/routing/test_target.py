@@ -14,17 +14,16 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.http.head import parse_query, with_query_headers
+from sos.s3.routing.addressing import is_bucket_name
+from sos.s3.routing.declaration import Resource
+from sos.s3.routing.operations.bucket_config import SUBRESOURCES, WITH_DEFAULT
 from sos.s3.routing.target import (
     REFUSED_ON_BUCKETS,
     REFUSED_ON_OBJECTS,
-    SAYABLE,
     SELECTORS,
-    TRUTHFUL_ON_BUCKETS,
-    Kind,
-    Resource,
-    S3Settings,
-    is_bucket_name,
+    parse_target,
 )
+from sos.s3.settings import S3Settings
 from tests.support.s3.requests import find_target, make_head, refusal, sent_head
 
 VIRTUAL = S3Settings(domains=("s3.example.com", "localhost"))
@@ -67,8 +66,6 @@ def test_path_style(path: str, bucket: str, key: str) -> None:
 )
 def test_raw_utf8_in_the_path(raw: bytes) -> None:
     """Bytes that are UTF-8 are what they say, encoded or not."""
-    from sos.s3.routing.target import parse_target
-
     target = parse_target(make_head("GET", raw), S3Settings())
     assert target.key in ("café", "✓A")
 
@@ -86,8 +83,6 @@ def test_undecodable_targets(target: str) -> None:
 @pytest.mark.parametrize("raw", [b"/b/\xff", b"/b/\xff%41", b"b/k", b"*", b"ftp://h/b"])
 def test_undecodable_raw_targets(raw: bytes) -> None:
     """The same for raw bytes, and for targets in no known form."""
-    from sos.s3.routing.target import parse_target
-
     assert isinstance(
         refusal(lambda: parse_target(make_head("GET", raw), S3Settings())), InvalidURI
     )
@@ -133,64 +128,62 @@ def test_header_section_size() -> None:
 )
 def test_virtual_host_style(host: str, bucket: str) -> None:
     """A bucket is taken only from a host below a configured domain; never guessed (s3.md 2.1)."""
-    from sos.s3.routing.target import parse_target
-
     head = sent_head("GET", "/x/k", [(b"host", host.encode())])
     target = parse_target(head, VIRTUAL)
     assert (target.bucket, target.key) == ((bucket, "x/k") if bucket else ("x", "k"))
     if bucket:
         head = sent_head("PUT", "/", [(b"host", host.encode())])
-        assert parse_target(head, VIRTUAL).kind is Kind.CREATE_BUCKET
+        assert parse_target(head, VIRTUAL).label == "CreateBucket"
 
 
 @pytest.mark.parametrize(
     ("method", "target", "kind"),
     [
-        ("GET", "/", Kind.LIST_BUCKETS),
-        ("GET", "/?x-id=ListBuckets", Kind.LIST_BUCKETS),
-        ("PUT", "/b", Kind.CREATE_BUCKET),
-        ("PUT", "/b/", Kind.CREATE_BUCKET),
-        ("HEAD", "/b", Kind.HEAD_BUCKET),
-        ("DELETE", "/b", Kind.DELETE_BUCKET),
-        ("GET", "/b?location", Kind.GET_BUCKET_LOCATION),
-        ("GET", "/b", Kind.LIST_OBJECTS),
-        ("GET", "/b?list-type=1", Kind.LIST_OBJECTS),
-        ("GET", "/b?list-type=x", Kind.LIST_OBJECTS),
-        ("GET", "/b?list-type=2", Kind.LIST_OBJECTS_V2),
-        ("GET", "/b?list-type=2&list-type=1", Kind.LIST_OBJECTS_V2),
-        ("GET", "/b?versions", Kind.LIST_OBJECT_VERSIONS),
-        ("GET", "/b?versions=&prefix=x", Kind.LIST_OBJECT_VERSIONS),
-        ("GET", "/b?uploads", Kind.LIST_MULTIPART_UPLOADS),
-        ("POST", "/b?delete", Kind.DELETE_OBJECTS),
-        ("POST", "/b/?delete=", Kind.DELETE_OBJECTS),
-        ("PUT", "/b/k", Kind.PUT_OBJECT),
-        ("PUT", "/b/k?x-id=PutObject&custom=1", Kind.PUT_OBJECT),
-        ("GET", "/b/k", Kind.GET_OBJECT),
-        ("HEAD", "/b/k?partNumber=1", Kind.HEAD_OBJECT),
-        ("DELETE", "/b/k?versionId=null", Kind.DELETE_OBJECT),
+        ("GET", "/", "ListBuckets"),
+        ("GET", "/?x-id=ListBuckets", "ListBuckets"),
+        ("PUT", "/b", "CreateBucket"),
+        ("PUT", "/b/", "CreateBucket"),
+        ("HEAD", "/b", "HeadBucket"),
+        ("DELETE", "/b", "DeleteBucket"),
+        ("GET", "/b?location", "GetBucketLocation"),
+        ("GET", "/b", "ListObjects"),
+        ("GET", "/b?list-type=1", "ListObjects"),
+        ("GET", "/b?list-type=x", "ListObjects"),
+        ("GET", "/b?list-type=2", "ListObjectsV2"),
+        ("GET", "/b?list-type=2&list-type=1", "ListObjectsV2"),
+        ("GET", "/b?versions", "ListObjectVersions"),
+        ("GET", "/b?versions=&prefix=x", "ListObjectVersions"),
+        ("GET", "/b?uploads", "ListMultipartUploads"),
+        ("POST", "/b?delete", "DeleteObjects"),
+        ("POST", "/b/?delete=", "DeleteObjects"),
+        ("PUT", "/b/k", "PutObject"),
+        ("PUT", "/b/k?x-id=PutObject&custom=1", "PutObject"),
+        ("GET", "/b/k", "GetObject"),
+        ("HEAD", "/b/k?partNumber=1", "HeadObject"),
+        ("DELETE", "/b/k?versionId=null", "DeleteObject"),
         # a bucket's selector on a key path is answered for the bucket (seen)
-        ("GET", "/b/k?location", Kind.GET_BUCKET_LOCATION),
-        ("GET", "/b/k?versioning", Kind.GET_BUCKET_VERSIONING),
-        ("PUT", "/b?versioning", Kind.PUT_BUCKET_VERSIONING),
-        ("GET", "/b/k?cors", Kind.GET_BUCKET_SETTING),
-        ("PUT", "/b?tagging", Kind.PUT_BUCKET_SETTING),
+        ("GET", "/b/k?location", "GetBucketLocation"),
+        ("GET", "/b/k?versioning", "GetBucketVersioning"),
+        ("PUT", "/b?versioning", "PutBucketVersioning"),
+        ("GET", "/b/k?cors", "GetBucketSetting"),
+        ("PUT", "/b?tagging", "PutBucketSetting"),
         # later waves
-        ("POST", "/b/k?uploads", Kind.CREATE_MULTIPART_UPLOAD),
-        ("PUT", "/b/k?partNumber=1&uploadId=u", Kind.UPLOAD_PART),
-        ("GET", "/b/k?uploadId=u", Kind.LIST_PARTS),
-        ("POST", "/b/k?uploadId=u", Kind.COMPLETE_MULTIPART_UPLOAD),
-        ("DELETE", "/b/k?uploadId=u", Kind.ABORT_MULTIPART_UPLOAD),
-        ("POST", "/b?uploadId=u", Kind.UNSUPPORTED),
-        ("PUT", "/b?uploads", Kind.UNSUPPORTED),
-        ("GET", "/b/k?attributes", Kind.GET_OBJECT_ATTRIBUTES),
-        ("PUT", "/b/k?tagging", Kind.PUT_OBJECT_TAGGING),
-        ("POST", "/b/k?select&select-type=2", Kind.UNSUPPORTED),
-        ("PUT", "/b?versions", Kind.UNSUPPORTED),
+        ("POST", "/b/k?uploads", "CreateMultipartUpload"),
+        ("PUT", "/b/k?partNumber=1&uploadId=u", "UploadPart"),
+        ("GET", "/b/k?uploadId=u", "ListParts"),
+        ("POST", "/b/k?uploadId=u", "CompleteMultipartUpload"),
+        ("DELETE", "/b/k?uploadId=u", "AbortMultipartUpload"),
+        ("POST", "/b?uploadId=u", "Unsupported"),
+        ("PUT", "/b?uploads", "Unsupported"),
+        ("GET", "/b/k?attributes", "GetObjectAttributes"),
+        ("PUT", "/b/k?tagging", "PutObjectTagging"),
+        ("POST", "/b/k?select&select-type=2", "Unsupported"),
+        ("PUT", "/b?versions", "Unsupported"),
     ],
 )
-def test_operation_by_method_and_query(method: str, target: str, kind: Kind) -> None:
+def test_operation_by_method_and_query(method: str, target: str, kind: str) -> None:
     """Method, path and selectors name the operation (s3.md 1.1, 1.4, 2.3)."""
-    assert find_target(method, target).kind is kind
+    assert find_target(method, target).label == kind
 
 
 def test_bucket_selector_drops_the_key() -> None:
@@ -201,14 +194,14 @@ def test_bucket_selector_drops_the_key() -> None:
     assert find_target("POST", "/b/k?uploads").key == "k"
 
 
-@pytest.mark.parametrize("selector", sorted(TRUTHFUL_ON_BUCKETS - {"uploads"}))
+@pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
 def test_truthful_selectors_of_buckets(selector: str) -> None:
     """1.4: GET tells the truth, PUT may at most repeat it, POST is refused, DELETE has nothing to delete, HEAD is not allowed."""
-    assert find_target("GET", f"/b?{selector}").kind is Kind.GET_SUBRESOURCE
-    assert find_target("DELETE", f"/b?{selector}").kind is Kind.DELETE_SUBRESOURCE
-    put = Kind.PUT_SUBRESOURCE if selector in SAYABLE else Kind.UNSUPPORTED
-    assert find_target("PUT", f"/b?{selector}").kind is put
-    assert find_target("POST", f"/b?{selector}").kind is Kind.UNSUPPORTED
+    assert find_target("GET", f"/b?{selector}").label == "GetSubresource"
+    assert find_target("DELETE", f"/b?{selector}").label == "DeleteSubresource"
+    put = "PutSubresource" if selector in WITH_DEFAULT else "Unsupported"
+    assert find_target("PUT", f"/b?{selector}").label == put
+    assert find_target("POST", f"/b?{selector}").label == "Unsupported"
     error = refusal(find_target, "HEAD", f"/b?{selector}")
     assert isinstance(error, MethodNotAllowed)
 
@@ -231,7 +224,7 @@ def test_what_is_never_removed(target: str) -> None:
 )
 def test_refused_selectors(method: str, target: str) -> None:
     """1.4: 501 with any method; nothing falls through to the plain operation."""
-    assert find_target(method, target).kind is Kind.UNSUPPORTED
+    assert find_target(method, target).label == "Unsupported"
 
 
 def test_every_selector_of_the_sdk_is_known() -> None:
@@ -292,14 +285,14 @@ def test_post_on_a_bucket() -> None:
     assert isinstance(error, PreconditionFailed)
     assert error.status == 412
     form = {"content-type": "multipart/form-data; boundary=x"}
-    assert find_target("POST", "/b", form).kind is Kind.POST_OBJECT
+    assert find_target("POST", "/b", form).label == "PostObject"
 
 
 def test_preflight() -> None:
     """2.6: OPTIONS needs no authentication, but an Origin and the method that is to follow (section 11)."""
     origin = {"origin": "http://o"}
     target = find_target("OPTIONS", "/b/k", origin | {"access-control-request-method": "GET"})
-    assert (target.kind, target.bucket, target.key) == (Kind.PREFLIGHT, "b", "k")
+    assert (target.label, target.bucket, target.key) == ("Preflight", "b", "k")
     assert refusal(find_target, "OPTIONS", "*").code == "BadRequest"
     assert refusal(find_target, "OPTIONS", "/b/k", origin).code == "BadRequest"
 

@@ -1,0 +1,73 @@
+"""Finds the bucket and the key in a request's host and path, and validates bucket names. Pure."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final
+from urllib.parse import quote
+
+from sos.s3.errors import InvalidBucketName
+from sos.s3.http.head import RequestHead, percent_decode
+from sos.s3.settings import S3Settings
+
+_BUCKET_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+_BUCKET_NAME_CHARS_MAX: Final = 63
+_BAD_DOTS: Final = re.compile(r"\.\.|\.-|-\.")
+_IPV4_FORM: Final = re.compile(r"\d+\.\d+\.\d+\.\d+", re.ASCII)
+_RESERVED_PREFIXES: Final = ("xn--", "sthree-", "amzn-s3-demo-")
+_RESERVED_SUFFIXES: Final = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
+
+
+def is_bucket_name(name: str) -> bool:
+    """Return whether a bucket can have this name (S3 User Guide, bucket naming rules)."""
+    return len(name) <= _BUCKET_NAME_CHARS_MAX and _is_bucket_name(name)
+
+
+@lru_cache(maxsize=4096)
+def _is_bucket_name(name: str) -> bool:
+    return (
+        _BUCKET_NAME.fullmatch(name) is not None
+        and _BAD_DOTS.search(name) is None
+        and _IPV4_FORM.fullmatch(name) is None
+        and not name.startswith(_RESERVED_PREFIXES)
+        and not name.endswith(_RESERVED_SUFFIXES)
+    )
+
+
+def may_name_bucket(host: str) -> bool:
+    """Return whether ``host`` could be a virtual host. An address or a single label cannot."""
+    return "." in host and bool(host.strip("0123456789.:"))
+
+
+def host_bucket(host: str, domains: tuple[str, ...]) -> str:
+    """Return the bucket that a virtual-hosted-style ``Host`` names, or an empty string."""
+    name = host.lower()
+    if not name.endswith("]"):  # only an IPv6 literal without a port ends with "]"
+        name = name.rpartition(":")[0] or name
+    for domain in domains:
+        if name.endswith(domain) and name[: -len(domain)].endswith("."):
+            return name[: -len(domain) - 1]
+    return ""
+
+
+def object_url(settings: S3Settings, scheme: str, host: str, bucket: str, key: str) -> str:
+    """Return an object's URL in the addressing style of the request that stored it."""
+    path = key if host_bucket(host, settings.domains) else f"{bucket}/{key}"
+    return f"{scheme}://{host}/{quote(path, safe='/~')}"
+
+
+def split_path(head: RequestHead, settings: S3Settings) -> tuple[str, str]:
+    """Return the bucket and the key, percent-decoded once.
+
+    ``/b`` and ``/b/`` both name the bucket, and ``/b//x`` names the key ``/x``.
+    """
+    path = head.path[1:]
+    if settings.domains:
+        bucket = host_bucket(head.headers.get("host", ""), settings.domains)
+        if bucket:
+            return bucket, percent_decode(path)
+    raw_bucket, slash, raw_key = path.partition("/")
+    if not raw_bucket and slash:
+        raise InvalidBucketName("")
+    return percent_decode(raw_bucket), percent_decode(raw_key)

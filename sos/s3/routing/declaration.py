@@ -1,0 +1,124 @@
+"""What an S3 operation declares about itself. Pure.
+
+Routing, the rule for unknown parameters, permissions, the limits of access keys and dispatch are
+all derived from these declarations. See "Adding an operation" in docs/internals/s3-rules.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+from sos.base.values import value
+from sos.s3.errors import NoSuchBucket, S3Error
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Mapping
+
+    from sos.s3.auth.sigv4 import Payload
+    from sos.s3.exchange import Exchange, Response
+    from sos.s3.http.head import RequestHead
+    from sos.s3.routing.dispatch import Handlers
+    from sos.s3.settings import S3Settings
+
+_Operation = TypeVar("_Operation")
+
+
+class Resource(Enum):
+    """S3's resource types, spelled as in a MethodNotAllowed error."""
+
+    SERVICE = "SERVICE"
+    BUCKET = "BUCKET"
+    OBJECT = "OBJECT"
+
+
+class KeyLevel(Enum):
+    """The lowest access level (``sos key create --access``) that may run an operation."""
+
+    READ = auto()
+    WRITE = auto()
+    ADMIN = auto()
+
+
+class KeyScope(Enum):
+    """What an operation touches, which decides how bucket and prefix limits apply to it."""
+
+    OBJECT = auto()  # one object key, which must be under a permitted prefix
+    EACH_KEY = auto()  # object keys in the body, which are checked one by one
+    LISTING = auto()  # a listing, whose ``prefix`` must be under a permitted prefix
+    BUCKET = auto()  # the whole bucket, which is refused to an access key with prefixes
+    BUCKET_INFO = auto()  # harmless facts that clients request first; prefixes do not apply
+    NEW_BUCKET = auto()  # CreateBucket
+    ACCOUNT = auto()  # no bucket; the handler filters the result
+
+
+# A bucket policy cannot apply to the first two. The third is authorized key by key.
+_SCOPES_WITHOUT_ACTIONS: Final = (KeyScope.ACCOUNT, KeyScope.NEW_BUCKET, KeyScope.EACH_KEY)
+
+
+@value(kw_only=False)
+class Request:
+    """The input of an operation's parser: a request that is routed and authenticated."""
+
+    bucket: str
+    key: str
+    selector: str
+    headers: Mapping[str, str]
+    params: Mapping[str, str]
+    payload: Payload
+    settings: S3Settings
+    expected_owner: str | None
+    is_conditional: bool  # the request has an If-* header
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Declaration(Generic[_Operation]):
+    """One route to an operation. No field that grants access has a default."""
+
+    operation: type[_Operation]
+
+    # Routing.
+    method: str
+    resource: Resource
+    selector: str = ""  # the query parameter that selects the operation, as in ``?acl``
+    # Takes precedence, if it is true, over the declaration of the same route that has no ``when``.
+    when: Callable[[RequestHead], bool] | None = None
+    # Replaces the other declaration of the same route if the request has x-amz-copy-source.
+    is_copy: bool = False
+    label: str = ""  # ``operation`` in metrics and logs; the class name by default
+    discovers_region: bool = False  # clients sign it before they know the region
+
+    # Parsing.
+    parameters: tuple[str, ...] = ()  # the query parameters besides the selector
+    headers: frozenset[str] = frozenset()  # accepted here, although refused with 501 by default
+    streams: bool = False  # accepts an aws-chunked body
+    invalid_name_error: type[S3Error] = NoSuchBucket  # for a name that no bucket can have
+    parse: Callable[[Request], _Operation] | None
+
+    # Authorization. The caller needs every action; the names are in lower case.
+    actions: tuple[str, ...]
+    version_actions: tuple[str, ...] = ()  # replace ``actions`` if the request names a version
+    key_level: KeyLevel
+    key_scope: KeyScope
+    admin_task: str = "delete or configure a bucket"  # completes "this key may not ..."
+
+    # Picks the method that answers the operation.
+    handler: (
+        Callable[[Handlers], Callable[[Exchange, _Operation], Coroutine[Any, Any, Response]]] | None
+    )
+
+    def __post_init__(self) -> None:
+        if not self.actions and self.key_scope not in _SCOPES_WITHOUT_ACTIONS:
+            raise ValueError(f"{self.operation.__name__} must declare the actions that it requires")
+        if not self.label:
+            object.__setattr__(self, "label", self.operation.__name__)
+
+
+# Filled while ``routing.operations`` is imported. Read it through ``routing.registry``.
+DECLARED: Final[list[Declaration[Any]]] = []
+
+
+def declare(declaration: Declaration[_Operation]) -> None:
+    """Add an operation to the registry."""
+    DECLARED.append(declaration)

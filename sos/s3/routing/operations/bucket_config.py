@@ -1,0 +1,235 @@
+"""Operations on the configuration documents of a bucket. Pure.
+
+A *setting* is a document that SOS stores, such as the CORS rules. A *subresource* is a
+configuration that SOS lacks, such as a website. SOS reports it as AWS does when it is unset.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.values import value
+from sos.catalog.schema.model import BucketSetting
+from sos.s3.protocol.body_plan import BodyPlan
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
+from sos.s3.routing.operations.common import BucketOperation, plan_configuration
+
+# --- settings -------------------------------------------------------------------------------------
+# For each selector: the setting, and the name of its actions after "s3:get" and "s3:put".
+_SETTINGS: Final = {
+    "tagging": (BucketSetting.TAGGING, "buckettagging"),
+    "cors": (BucketSetting.CORS, "bucketcors"),
+    "lifecycle": (BucketSetting.LIFECYCLE, "lifecycleconfiguration"),
+    "policy": (BucketSetting.POLICY, "bucketpolicy"),
+    "ownershipControls": (BucketSetting.OWNERSHIP, "bucketownershipcontrols"),
+    "publicAccessBlock": (BucketSetting.PUBLIC_ACCESS_BLOCK, "bucketpublicaccessblock"),
+    "object-lock": (BucketSetting.OBJECT_LOCK, "bucketobjectlockconfiguration"),
+}
+_SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
+
+
+@value()
+class SettingOperation(BucketOperation):
+    setting: BucketSetting
+
+    @property
+    def selector(self) -> str:
+        """The query parameter that names the setting."""
+        return _SELECTORS[self.setting]
+
+
+@value()
+class GetBucketSetting(SettingOperation):
+    pass
+
+
+@value()
+class PutBucketSetting(SettingOperation):
+    body: BodyPlan
+
+
+@value()
+class DeleteBucketSetting(SettingOperation):
+    pass
+
+
+def _parse_get_setting(request: Request) -> GetBucketSetting:
+    return GetBucketSetting(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        setting=_SETTINGS[request.selector][0],
+    )
+
+
+def _parse_put_setting(request: Request) -> PutBucketSetting:
+    return PutBucketSetting(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        setting=_SETTINGS[request.selector][0],
+        body=plan_configuration(request),
+    )
+
+
+def _parse_delete_setting(request: Request) -> DeleteBucketSetting:
+    return DeleteBucketSetting(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        setting=_SETTINGS[request.selector][0],
+    )
+
+
+for _selector, (_setting, _name) in _SETTINGS.items():
+    declare(
+        Declaration(
+            operation=GetBucketSetting,
+            method="GET",
+            resource=Resource.BUCKET,
+            selector=_selector,
+            parse=_parse_get_setting,
+            actions=(f"s3:get{_name}",),
+            key_level=KeyLevel.READ,
+            key_scope=KeyScope.BUCKET,
+            handler=lambda handlers: handlers.settings.get,
+        )
+    )
+    declare(
+        Declaration(
+            operation=PutBucketSetting,
+            method="PUT",
+            resource=Resource.BUCKET,
+            selector=_selector,
+            parse=_parse_put_setting,
+            actions=(f"s3:put{_name}",),
+            key_level=KeyLevel.ADMIN,
+            key_scope=KeyScope.BUCKET,
+            handler=lambda handlers: handlers.settings.put,
+        )
+    )
+    if _setting is BucketSetting.OBJECT_LOCK:
+        continue  # object lock cannot be turned off
+    # Only the policy has a delete action of its own.
+    _verb = "delete" if _setting is BucketSetting.POLICY else "put"
+    declare(
+        Declaration(
+            operation=DeleteBucketSetting,
+            method="DELETE",
+            resource=Resource.BUCKET,
+            selector=_selector,
+            parse=_parse_delete_setting,
+            actions=(f"s3:{_verb}{_name}",),
+            key_level=KeyLevel.ADMIN,
+            key_scope=KeyScope.BUCKET,
+            handler=lambda handlers: handlers.settings.delete,
+        )
+    )
+
+
+# --- subresources ---------------------------------------------------------------------------------
+# For each selector: the name of its actions after "s3:get" and "s3:put".
+SUBRESOURCES: Final = {
+    "accelerate": "accelerateconfiguration",
+    "analytics": "analyticsconfiguration",
+    "encryption": "encryptionconfiguration",
+    "intelligent-tiering": "intelligenttieringconfiguration",
+    "inventory": "inventoryconfiguration",
+    "logging": "bucketlogging",
+    "metrics": "metricsconfiguration",
+    "notification": "bucketnotification",
+    "replication": "replicationconfiguration",
+    "requestPayment": "bucketrequestpayment",
+    "website": "bucketwebsite",
+}
+# The subresources whose PUT can state the default, such as "logging is off".
+WITH_DEFAULT: Final = frozenset({"accelerate", "logging", "notification", "requestPayment"})
+
+
+@value()
+class GetSubresource(BucketOperation):
+    """A GET of a configuration that is always unset."""
+
+    selector: str
+    configuration_id: str | None
+
+
+@value()
+class PutSubresource(BucketOperation):
+    """A PUT that succeeds only if its document states the default."""
+
+    selector: str
+    body: BodyPlan
+
+
+@value()
+class DeleteSubresource(BucketOperation):
+    """A DELETE that succeeds and changes nothing."""
+
+    selector: str
+
+
+def _parse_get_subresource(request: Request) -> GetSubresource:
+    return GetSubresource(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        selector=request.selector,
+        configuration_id=request.params.get("id"),
+    )
+
+
+def _parse_put_subresource(request: Request) -> PutSubresource:
+    return PutSubresource(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        selector=request.selector,
+        body=plan_configuration(request),
+    )
+
+
+def _parse_delete_subresource(request: Request) -> DeleteSubresource:
+    return DeleteSubresource(
+        bucket=request.bucket, expected_owner=request.expected_owner, selector=request.selector
+    )
+
+
+for _selector, _name in SUBRESOURCES.items():
+    declare(
+        Declaration(
+            operation=GetSubresource,
+            method="GET",
+            resource=Resource.BUCKET,
+            selector=_selector,
+            parameters=("id",),
+            parse=_parse_get_subresource,
+            actions=(f"s3:get{_name}",),
+            key_level=KeyLevel.READ,
+            key_scope=KeyScope.BUCKET,
+            handler=lambda handlers: handlers.buckets.get_subresource,
+        )
+    )
+    declare(
+        Declaration(
+            operation=DeleteSubresource,
+            method="DELETE",
+            resource=Resource.BUCKET,
+            selector=_selector,
+            parameters=("id",),
+            parse=_parse_delete_subresource,
+            actions=(f"s3:put{_name}",),
+            key_level=KeyLevel.ADMIN,
+            key_scope=KeyScope.BUCKET,
+            handler=lambda handlers: handlers.buckets.delete_subresource,
+        )
+    )
+    if _selector in WITH_DEFAULT:
+        declare(
+            Declaration(
+                operation=PutSubresource,
+                method="PUT",
+                resource=Resource.BUCKET,
+                selector=_selector,
+                parse=_parse_put_subresource,
+                actions=(f"s3:put{_name}",),
+                key_level=KeyLevel.ADMIN,
+                key_scope=KeyScope.BUCKET,
+                handler=lambda handlers: handlers.buckets.put_subresource,
+            )
+        )

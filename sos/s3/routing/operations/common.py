@@ -1,0 +1,82 @@
+"""Base classes of the operations, and parsers that several features share. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Self
+
+from sos.base.limits import XML_CONFIG_BYTES_MAX
+from sos.base.values import value
+from sos.s3.access.acl import parse_acl
+from sos.s3.errors import InvalidArgument, InvalidRequest
+from sos.s3.protocol.body_plan import BodyPlan, plan_document
+from sos.s3.protocol.metadata import parse_storage_class
+from sos.s3.routing.declaration import Request
+
+
+@value()
+class BucketOperation:
+    """An operation on a bucket or on something in it.
+
+    ``expected_owner`` is ``x-amz-expected-bucket-owner``, which the handler checks.
+    """
+
+    bucket: str
+    expected_owner: str | None = None
+
+    @classmethod
+    def from_path(cls, request: Request) -> Self:
+        """Parse an operation that has no arguments besides its bucket."""
+        return cls(bucket=request.bucket, expected_owner=request.expected_owner)
+
+
+@value()
+class ObjectOperation(BucketOperation):
+    """An operation on one object key."""
+
+    key: str
+
+
+@value()
+class VersionOperation(ObjectOperation):
+    """An operation on one version. ``version_id`` is None for the current version."""
+
+    version_id: str | None
+
+    @classmethod
+    def from_path(cls, request: Request) -> Self:
+        """Parse an operation that has no arguments besides its bucket, key and version."""
+        return cls(
+            bucket=request.bucket,
+            expected_owner=request.expected_owner,
+            key=request.key,
+            version_id=parse_version_id(request.params),
+        )
+
+
+def parse_version_id(params: Mapping[str, str]) -> str | None:
+    """Return ``versionId`` as sent; the handler decodes it. Raises: InvalidArgument if empty."""
+    version_id = params.get("versionId")
+    if version_id == "":
+        raise InvalidArgument("versionId", "", message="Version id cannot be the empty string")
+    return version_id
+
+
+def check_stored(headers: Mapping[str, str]) -> str:
+    """Validate the storage class of a new object, and return its ACL (empty if it has none).
+
+    Raises: NotImplemented, InvalidArgument, InvalidStorageClass.
+    """
+    if "x-amz-storage-class" in headers:
+        parse_storage_class(headers)
+    return parse_acl(headers)
+
+
+def plan_configuration(request: Request) -> BodyPlan:
+    """Plan the reading of a configuration document. Raises: as ``plan_document``."""
+    return plan_document(request.headers, request.payload, request.settings, XML_CONFIG_BYTES_MAX)
+
+
+def streaming_refused() -> InvalidRequest:
+    """Return the error for an aws-chunked body on an operation that is not an upload."""
+    return InvalidRequest(message="A streaming payload is only for uploads of objects and parts.")

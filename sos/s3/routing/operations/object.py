@@ -1,0 +1,457 @@
+"""Operations that read, write, copy and delete objects. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Self
+
+from sos.base.limits import XML_BYTES_MAX
+from sos.base.values import value
+from sos.catalog.schema.model import (
+    ALWAYS,
+    SOURCE_ALWAYS,
+    ChecksumAlgorithm,
+    CopySourceCondition,
+    ObjectLock,
+    StoredHeaders,
+    WriteCondition,
+)
+from sos.s3.access.acl import GRANT_HEADERS
+from sos.s3.documents.attributes import parse_attributes, parse_parts_page
+from sos.s3.documents.object_lock import (
+    BYPASS_HEADER,
+    LOCK_HEADERS,
+    parse_bypass,
+    parse_lock_headers,
+)
+from sos.s3.documents.tagging import TAGGING_HEADER, parse_tags
+from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidRequest, NoSuchBucket
+from sos.s3.http.head import RequestHead, check_header_value
+from sos.s3.protocol.body_plan import BodyPlan, has_body, plan_document, plan_object
+from sos.s3.protocol.checksums import parse_algorithm
+from sos.s3.protocol.conditional import (
+    READ_CONDITIONS,
+    ReadConditions,
+    parse_read_conditions,
+    parse_source_condition,
+    parse_write_condition,
+    source_condition_names,
+)
+from sos.s3.protocol.copy_source import CopySource, parse_copy_source
+from sos.s3.protocol.metadata import parse_storage_class, parse_stored_headers
+from sos.s3.routing.addressing import is_bucket_name
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
+from sos.s3.routing.operations.common import (
+    BucketOperation,
+    ObjectOperation,
+    VersionOperation,
+    check_stored,
+    parse_version_id,
+    streaming_refused,
+)
+from sos.s3.routing.unsupported_headers import refuse_auto_extract
+
+# Reads and deletes ignore x-amz-tagging. Every other operation without tags refuses it.
+_READ_HEADERS: Final = READ_CONDITIONS | {TAGGING_HEADER}
+_WRITE_HEADERS: Final = _READ_HEADERS | GRANT_HEADERS | LOCK_HEADERS
+_OVERRIDES: Final = {
+    "response-content-type": "Content-Type",
+    "response-content-language": "Content-Language",
+    "response-content-encoding": "Content-Encoding",
+    "response-content-disposition": "Content-Disposition",
+    "response-cache-control": "Cache-Control",
+    "response-expires": "Expires",
+}
+
+
+# --- GetObject and HeadObject ---------------------------------------------------------------------
+@value()
+class ReadOperation(ObjectOperation):
+    """A GET or HEAD. ``overrides`` are the response headers to replace in a 200 or 206."""
+
+    conditions: ReadConditions
+    overrides: tuple[tuple[str, str], ...]
+    shows_checksum: bool
+    version_id: str | None
+
+    @classmethod
+    def parse(cls, request: Request) -> Self:
+        """Parse a GET or HEAD of an object. Raises: InvalidArgument, InvalidRequest."""
+        headers, params = request.headers, request.params
+        overrides: tuple[tuple[str, str], ...] = ()
+        version_id: str | None = None
+        if params:
+            overrides = _parse_overrides(params)
+            version_id = parse_version_id(params)
+        return cls(
+            bucket=request.bucket,
+            expected_owner=request.expected_owner,
+            key=request.key,
+            conditions=parse_read_conditions(headers, params),
+            overrides=overrides,
+            shows_checksum=headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
+            version_id=version_id,
+        )
+
+
+def _parse_overrides(params: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    found = [(header, params[name]) for name, header in _OVERRIDES.items() if name in params]
+    for header, value in found:
+        check_header_value(f"response-{header.lower()}", value)
+    return tuple(found)
+
+
+@value()
+class GetObject(ReadOperation):
+    pass
+
+
+declare(
+    Declaration(
+        operation=GetObject,
+        method="GET",
+        resource=Resource.OBJECT,
+        parameters=("versionId", "partNumber", *_OVERRIDES),
+        headers=_READ_HEADERS,
+        parse=GetObject.parse,
+        actions=("s3:getobject",),
+        version_actions=("s3:getobjectversion",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.objects.get_object,
+    )
+)
+
+
+@value()
+class HeadObject(ReadOperation):
+    pass
+
+
+declare(
+    Declaration(
+        operation=HeadObject,
+        method="HEAD",
+        resource=Resource.OBJECT,
+        parameters=("versionId", "partNumber", *_OVERRIDES),
+        headers=_READ_HEADERS,
+        parse=HeadObject.parse,
+        actions=("s3:getobject",),
+        version_actions=("s3:getobjectversion",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.objects.head_object,
+    )
+)
+
+
+@value()
+class GetObjectAttributes(VersionOperation):
+    """``wanted`` names the attributes. ``after`` and ``max_parts`` select a page of parts."""
+
+    wanted: frozenset[str]
+    after: int
+    max_parts: int
+
+
+def _parse_get_attributes(request: Request) -> GetObjectAttributes:
+    after, max_parts = parse_parts_page(request.headers)
+    return GetObjectAttributes(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        version_id=parse_version_id(request.params),
+        wanted=parse_attributes(request.headers),
+        after=after,
+        max_parts=max_parts,
+    )
+
+
+declare(
+    Declaration(
+        operation=GetObjectAttributes,
+        method="GET",
+        resource=Resource.OBJECT,
+        selector="attributes",
+        parameters=("versionId",),
+        parse=_parse_get_attributes,
+        actions=("s3:getobjectattributes", "s3:getobject"),
+        version_actions=("s3:getobjectversionattributes", "s3:getobjectversion"),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.objects.get_attributes,
+    )
+)
+
+
+# --- PutObject, PostObject and CopyObject ---------------------------------------------------------
+@value()
+class PutObject(ObjectOperation):
+    headers: StoredHeaders
+    condition: WriteCondition
+    body: BodyPlan
+    tags: tuple[tuple[str, str], ...] = ()
+    acl: str = ""
+    lock: ObjectLock | None = None
+
+
+def _parse_put(request: Request) -> PutObject:
+    headers = request.headers
+    acl, condition = _parse_destination(request)
+    if request.settings.minio_compat:
+        refuse_auto_extract(headers)
+    stored = parse_stored_headers(headers)
+    body = plan_object(headers, request.payload, request.settings)
+    lock = parse_lock_headers(headers)
+    if lock is not None and not body.digests.is_promised:
+        raise InvalidRequest(
+            message="Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object"
+            " requests with Object Lock parameters"
+        )
+    return PutObject(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        headers=stored,
+        condition=condition,
+        body=body,
+        tags=parse_tags(headers),
+        acl=acl,
+        lock=lock,
+    )
+
+
+def _parse_destination(request: Request) -> tuple[str, WriteCondition]:
+    """Return the ACL and the write condition of a PutObject or CopyObject."""
+    headers = request.headers
+    if request.params:
+        _refuse_put_parameters(request.params)
+    acl = check_stored(headers)
+    if not request.is_conditional:
+        return acl, ALWAYS
+    return acl, parse_write_condition(headers, is_delete=False, superset=request.settings.superset)
+
+
+def _refuse_put_parameters(params: Mapping[str, str]) -> None:
+    if "partNumber" in params:  # with an uploadId, the request is an UploadPart
+        raise InvalidArgument(
+            "uploadId", "", message="This operation does not accept partNumber without uploadId"
+        )
+    if "versionId" in params:
+        raise InvalidArgument(
+            "versionId", params["versionId"], message="This operation does not accept a version-id."
+        )
+
+
+declare(
+    Declaration(
+        operation=PutObject,
+        method="PUT",
+        resource=Resource.OBJECT,
+        headers=_WRITE_HEADERS,
+        parse=_parse_put,
+        actions=("s3:putobject",),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.OBJECT,
+        streams=True,
+        handler=lambda handlers: handlers.objects.put_object,
+    )
+)
+
+
+@value()
+class PostObject(ObjectOperation):
+    """A browser form upload.
+
+    The form carries its credentials and arguments in the body. The application therefore passes it
+    to ``handlers.post`` before authentication, and the declaration has no parser and no handler.
+    """
+
+    acl: str = ""
+    tags: tuple[tuple[str, str], ...] = ()
+    lock: ObjectLock | None = None
+
+
+def _is_form(head: RequestHead) -> bool:
+    return head.headers.get("content-type", "").lower().startswith("multipart/form-data")
+
+
+declare(
+    Declaration(
+        operation=PostObject,
+        method="POST",
+        resource=Resource.BUCKET,
+        when=_is_form,
+        parse=None,
+        actions=("s3:putobject",),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.OBJECT,
+        handler=None,
+    )
+)
+
+
+@value()
+class CopyObject(ObjectOperation):
+    """A copy of an object.
+
+    If ``headers`` or ``tags`` is None, the copy keeps those of the source. ``algorithm`` asks for
+    a new checksum. A copy onto itself is valid only if ``changes_something`` is true.
+    """
+
+    source: CopySource
+    source_condition: CopySourceCondition
+    source_condition_names: tuple[str, ...]
+    expected_source_owner: str | None
+    condition: WriteCondition
+    headers: StoredHeaders | None
+    algorithm: ChecksumAlgorithm | None
+    changes_something: bool
+    storage_class: str  # from the request, never from the source
+    tags: tuple[tuple[str, str], ...] | None = None
+    acl: str = ""
+    lock: ObjectLock | None = None
+
+
+def _parse_copy(request: Request) -> CopyObject:
+    headers = request.headers
+    acl, condition = _parse_destination(request)
+    if request.payload.is_chunked or has_body(headers):
+        raise InvalidRequest(message="A copy takes no body.")
+    if "x-amz-copy-source-range" in headers:
+        raise FeatureNotImplemented("x-amz-copy-source-range")
+    source = parse_copy_source(headers["x-amz-copy-source"])
+    replaces = _parse_directive(headers, "x-amz-metadata-directive")
+    replaces_tags = _parse_directive(headers, "x-amz-tagging-directive")
+    algorithm = headers.get("x-amz-checksum-algorithm")
+    names = source_condition_names(headers)
+    if not is_bucket_name(source.bucket):
+        raise NoSuchBucket(source.bucket)
+    return CopyObject(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        source=source,
+        source_condition=parse_source_condition(headers) if names else SOURCE_ALWAYS,
+        source_condition_names=names,
+        expected_source_owner=headers.get("x-amz-source-expected-bucket-owner"),
+        condition=condition,
+        headers=parse_stored_headers(headers) if replaces else None,
+        algorithm=parse_algorithm(algorithm) if algorithm is not None else None,
+        tags=parse_tags(headers) if replaces_tags else None,
+        acl=acl,
+        lock=parse_lock_headers(headers),
+        storage_class=parse_storage_class(headers),
+        changes_something=(
+            replaces
+            or replaces_tags
+            or algorithm is not None
+            or source.version_id is not None
+            or condition.if_match is not None
+            or "x-amz-storage-class" in headers
+        ),
+    )
+
+
+def _parse_directive(headers: Mapping[str, str], name: str) -> bool:
+    """Return whether the directive is REPLACE. Raises: InvalidArgument."""
+    text = headers.get(name, "COPY")
+    if text not in ("COPY", "REPLACE"):
+        raise InvalidArgument(name, text, message="Unknown metadata directive.")
+    return text == "REPLACE"
+
+
+declare(
+    Declaration(
+        operation=CopyObject,
+        method="PUT",
+        resource=Resource.OBJECT,
+        is_copy=True,
+        label="PutObject",
+        headers=_WRITE_HEADERS,
+        parse=_parse_copy,
+        actions=("s3:putobject",),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.objects.copy_object,
+    )
+)
+
+
+# --- DeleteObject and DeleteObjects ---------------------------------------------------------------
+@value()
+class DeleteObject(ObjectOperation):
+    """``bypasses`` asks to bypass a retention in governance mode."""
+
+    condition: WriteCondition
+    version_id: str | None
+    bypasses: bool = False
+
+
+def _parse_delete(request: Request) -> DeleteObject:
+    headers, superset = request.headers, request.settings.superset
+    return DeleteObject(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        condition=parse_write_condition(headers, is_delete=True, superset=superset),
+        version_id=parse_version_id(request.params),
+        bypasses=parse_bypass(headers),
+    )
+
+
+declare(
+    Declaration(
+        operation=DeleteObject,
+        method="DELETE",
+        resource=Resource.OBJECT,
+        parameters=("versionId",),
+        headers=_READ_HEADERS | {BYPASS_HEADER},
+        parse=_parse_delete,
+        actions=("s3:deleteobject",),
+        version_actions=("s3:deleteobjectversion",),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.objects.delete_object,
+    )
+)
+
+
+@value()
+class DeleteObjects(BucketOperation):
+    """A batch delete. Each key in the body is authorized like a DeleteObject."""
+
+    body: BodyPlan
+    bypasses: bool = False
+
+
+def _parse_delete_objects(request: Request) -> DeleteObjects:
+    if request.payload.is_chunked:
+        raise streaming_refused()
+    body = plan_document(request.headers, request.payload, request.settings, XML_BYTES_MAX)
+    if not body.digests.is_promised:
+        raise InvalidRequest(
+            message="Missing required header for this request: Content-MD5 OR x-amz-checksum-*"
+        )
+    return DeleteObjects(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        body=body,
+        bypasses=parse_bypass(request.headers),
+    )
+
+
+declare(
+    Declaration(
+        operation=DeleteObjects,
+        method="POST",
+        resource=Resource.BUCKET,
+        selector="delete",
+        headers=frozenset({BYPASS_HEADER}),
+        parse=_parse_delete_objects,
+        actions=(),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.EACH_KEY,
+        handler=lambda handlers: handlers.objects.delete_objects,
+    )
+)

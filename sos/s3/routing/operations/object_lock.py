@@ -1,0 +1,113 @@
+"""Operations on the retention and the legal hold of an object. Pure."""
+
+from __future__ import annotations
+
+from sos.base.values import value
+from sos.s3.documents.object_lock import BYPASS_HEADER, parse_bypass
+from sos.s3.protocol.body_plan import BodyPlan
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
+from sos.s3.routing.operations.common import VersionOperation, parse_version_id, plan_configuration
+
+
+@value()
+class GetObjectLock(VersionOperation):
+    """GetObjectRetention or GetObjectLegalHold, depending on ``selector``."""
+
+    selector: str
+
+
+def _parse_get(request: Request) -> GetObjectLock:
+    return GetObjectLock(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        version_id=parse_version_id(request.params),
+        selector=request.selector,
+    )
+
+
+declare(
+    Declaration(
+        operation=GetObjectLock,
+        method="GET",
+        resource=Resource.OBJECT,
+        selector="retention",
+        parameters=("versionId",),
+        parse=_parse_get,
+        actions=("s3:getobjectretention",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.locks.get,
+    )
+)
+declare(
+    Declaration(
+        operation=GetObjectLock,
+        method="GET",
+        resource=Resource.OBJECT,
+        selector="legal-hold",
+        parameters=("versionId",),
+        parse=_parse_get,
+        actions=("s3:getobjectlegalhold",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.locks.get,
+    )
+)
+
+
+@value()
+class PutObjectLock(VersionOperation):
+    """PutObjectRetention or PutObjectLegalHold, depending on ``selector``.
+
+    ``bypasses`` asks to bypass a retention in governance mode.
+    """
+
+    selector: str
+    bypasses: bool
+    body: BodyPlan
+
+
+def _parse_put(request: Request) -> PutObjectLock:
+    return PutObjectLock(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        version_id=parse_version_id(request.params),
+        selector=request.selector,
+        bypasses=parse_bypass(request.headers),
+        body=plan_configuration(request),
+    )
+
+
+declare(
+    Declaration(
+        operation=PutObjectLock,
+        method="PUT",
+        resource=Resource.OBJECT,
+        selector="retention",
+        parameters=("versionId",),
+        headers=frozenset({BYPASS_HEADER}),
+        parse=_parse_put,
+        actions=("s3:putobjectretention",),
+        key_level=KeyLevel.WRITE,
+        key_scope=KeyScope.OBJECT,
+        handler=lambda handlers: handlers.locks.put,
+    )
+)
+declare(
+    Declaration(
+        operation=PutObjectLock,
+        method="PUT",
+        resource=Resource.OBJECT,
+        selector="legal-hold",
+        parameters=("versionId",),
+        headers=frozenset({BYPASS_HEADER}),
+        parse=_parse_put,
+        actions=("s3:putobjectlegalhold",),
+        key_level=KeyLevel.ADMIN,
+        key_scope=KeyScope.OBJECT,
+        admin_task="change a legal hold",
+        handler=lambda handlers: handlers.locks.put,
+    )
+)

@@ -1,0 +1,19 @@
+"""The settings that change how the S3 port parses and answers requests. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class S3Settings:
+    """The ``s3.*`` settings. ``domains`` are in lower case and have no port."""
+
+    region: str = "us-east-1"
+    domains: tuple[str, ...] = ()
+    scheme: str = "http"  # of the S3 port
+    opens_new_buckets: bool = False  # new buckets get ACLs and no public access block
+    superset: bool = False  # also accept what RFC 9110 and 9112 allow and AWS refuses
+    any_region: bool = False  # accept signatures for every region name, not only for ``region``
+    minio_compat: bool = False  # also accept what MinIO accepts and AWS refuses
+    sigv2: bool = True  # accept Signature Version 2
