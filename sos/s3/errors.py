@@ -1,8 +1,8 @@
-"""Every error a client can see: one class per S3 code. Pure.
+"""The errors that an S3 client can receive, one class for each S3 error code. Pure.
 
-Source: s3.md section 9 (S3 API, error responses). Status and code are contract, message text is not.
-A class states its status, default message and the extra elements in their order; an instance gives their values:
-``NoSuchKey("a/b")``, ``InvalidArgument("max-keys", "x", message="...")``.
+Clients rely on the status and the code (S3 API, error responses), but not on the message. A class
+declares its status, its default message and its extra XML elements in order. An instance supplies
+their values: ``NoSuchKey("a/b")``, ``InvalidArgument("max-keys", "x", message="...")``.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ Headers = tuple[tuple[str, str], ...]
 
 
 class S3Error(Exception):
-    """A client-visible answer. Raised anywhere in ``s3``, rendered once, by ``s3/app``.
+    """An error response. Any module of ``sos.s3`` may raise it, and ``sos.s3.app`` renders it.
 
-    ``fields``: extra elements in document order. ``headers``: extra response headers. ``close``: end the connection.
+    ``fields`` are extra XML elements in document order, and ``headers`` are extra response headers.
+    ``close`` closes the connection after the response.
     """
 
     status: ClassVar[int]
@@ -43,7 +44,7 @@ class S3Error(Exception):
     def __init__(
         self, *values: str, message: str = "", headers: Headers = (), close: bool = False
     ) -> None:
-        """``values`` fill the class's fields in order; missing ones are left out of the document."""
+        """``values`` fill the class's fields in order. Fields without a value are omitted."""
         assert len(values) <= len(self.field_names), f"{self.code} has fields {self.field_names}"
         self.message = message or self.default_message
         super().__init__(f"{self.code}: {self.message}")
@@ -56,9 +57,9 @@ RETRY: Headers = (("Retry-After", "1"),)
 ARGUMENT = ("ArgumentName", "ArgumentValue")
 
 
-# --- who asks -------------------------------------------------------------------------------------
+# --- authentication and authorization -------------------------------------------------------------
 class AccessDenied(S3Error, status=403, message="Access Denied"):
-    """Nothing sent, or not allowed."""
+    """The request has no credentials, or its principal lacks a permission."""
 
 
 class RequestExpired(
@@ -68,7 +69,7 @@ class RequestExpired(
     message="Request has expired",
     fields=("X-Amz-Expires", "Expires", "ServerTime"),
 ):
-    """A presigned URL outside its time."""
+    """A presigned URL is used outside its validity period."""
 
 
 class HeadersNotSigned(
@@ -78,7 +79,7 @@ class HeadersNotSigned(
     message="There were headers present in the request which were not signed",
     fields=("HeadersNotSigned",),
 ):
-    """``host`` or an ``x-amz-*`` header is outside the signature: a stranger could have added it."""
+    """``host`` or an ``x-amz-*`` header is not signed, so a third party could have added it."""
 
 
 class AccessForbidden(
@@ -87,19 +88,19 @@ class AccessForbidden(
     message="CORSResponse: CORS is not enabled for this bucket.",
     fields=("Method", "ResourceType"),
 ):
-    """Every preflight, until CORS can be configured."""
+    """No CORS rule of the bucket allows the preflight."""
 
 
 class AuthorizationHeaderMalformed(
     S3Error, status=400, message="The authorization header is malformed.", fields=("Region",)
 ):
-    """``Region`` is filled when the region is what is wrong: SDKs retry with it."""
+    """The Authorization header is invalid. If the region is wrong, SDKs retry with ``Region``."""
 
 
 class AuthorizationQueryParametersError(
     S3Error, status=400, message="Query-string authentication is malformed.", fields=("Region",)
 ):
-    """The same for presigned URLs."""
+    """Like AuthorizationHeaderMalformed, for presigned URLs."""
 
 
 class InvalidAccessKeyId(
@@ -108,7 +109,7 @@ class InvalidAccessKeyId(
     message="The AWS Access Key Id you provided does not exist in our records.",
     fields=("AWSAccessKeyId",),
 ):
-    """Unknown or disabled."""
+    """The access key is unknown or disabled."""
 
 
 class InvalidToken(
@@ -117,7 +118,7 @@ class InvalidToken(
     message="The provided token is malformed or otherwise invalid.",
     fields=("Token-0",),
 ):
-    """Temporary credentials are not accepted."""
+    """SOS does not accept temporary credentials."""
 
 
 class RequestTimeTooSkewed(
@@ -143,16 +144,16 @@ class SignatureDoesNotMatch(
         "CanonicalRequestBytes",
     ),
 ):
-    """Request, chunk (without fields) or trailer."""
+    """The signature of the request, a chunk or the trailer is wrong. A chunk's has no fields."""
 
 
-# --- what is asked --------------------------------------------------------------------------------
+# --- request syntax -------------------------------------------------------------------------------
 class BadRequest(
     S3Error,
     status=400,
     message="Insufficient information. Origin request header needed.",
 ):
-    """A preflight without Origin, and broken HTTP (then with ``close``)."""
+    """The request is malformed, such as a preflight without Origin or invalid HTTP."""
 
 
 class FeatureNotImplemented(
@@ -162,9 +163,9 @@ class FeatureNotImplemented(
     message="A header (or query) you provided implies functionality that is not implemented",
     fields=("Header", "additionalMessage"),
 ):
-    """What we do not do is refused, never accepted and dropped (s3.md 0).
+    """The request asks for a feature that SOS lacks. SOS never ignores such a feature.
 
-    Clients show the message alone, so it says what was asked for: ``POST ?uploads`` of a large upload.
+    Clients show only the message, so it names what was requested.
     """
 
     def __init__(
@@ -175,11 +176,11 @@ class FeatureNotImplemented(
 
 
 class InvalidArgument(S3Error, status=400, message="Invalid Argument", fields=ARGUMENT):
-    """``message`` names the argument."""
+    """A header or parameter has an invalid value. ``message`` names it."""
 
 
 class InvalidRequest(S3Error, status=400, message="Invalid Request"):
-    """``message`` names the fault."""
+    """The request is invalid for the reason in ``message``."""
 
 
 class InvalidStorageClass(
@@ -192,13 +193,13 @@ class InvalidStorageClass(
 
 
 class InvalidURI(S3Error, status=400, message="Couldn't parse the specified URI.", fields=("URI",)):
-    """Bad percent-encoding, or bytes that are not UTF-8."""
+    """The URI has bad percent-encoding, or bytes that are not UTF-8."""
 
 
 class KeyTooLongError(
     S3Error, status=400, message="Your key is too long", fields=("Size", "MaxSizeAllowed")
 ):
-    """Over 1,024 bytes of UTF-8."""
+    """The key exceeds 1,024 bytes of UTF-8."""
 
 
 class MetadataTooLarge(
@@ -207,7 +208,7 @@ class MetadataTooLarge(
     message="Your metadata headers exceed the maximum allowed metadata size",
     fields=("Size", "MaxSizeAllowed"),
 ):
-    """Names and values of ``x-amz-meta-*`` over 2,048 bytes."""
+    """The names and values of ``x-amz-meta-*`` exceed 2,048 bytes."""
 
 
 class MethodNotAllowed(
@@ -216,7 +217,7 @@ class MethodNotAllowed(
     message="The specified method is not allowed against this resource.",
     fields=("Method", "ResourceType"),
 ):
-    """Raised with an ``Allow`` header."""
+    """The resource does not support the method. Raise it with an ``Allow`` header."""
 
 
 class RequestHeaderSectionTooLarge(
@@ -225,19 +226,20 @@ class RequestHeaderSectionTooLarge(
     message="Your request header section exceeds the maximum allowed size.",
     fields=("MaxSizeAllowed",),
 ):
-    """Over 8 KiB."""
+    """The request headers exceed 8 KiB."""
 
 
 class MalformedXML(
     S3Error,
     status=400,
-    message="The XML you provided was not well-formed or did not validate against our published schema",
+    message="The XML you provided was not well-formed or did not validate against our published"
+    " schema",
 ):
-    """Not well-formed, has a DOCTYPE, or is not what the operation takes."""
+    """The document is not well-formed, has a DOCTYPE, or does not match the operation's schema."""
 
 
 class MaxMessageLengthExceeded(S3Error, status=400, message="Your request was too big."):
-    """A request document over its cap."""
+    """A request document exceeds its size limit."""
 
 
 class InvalidRange(
@@ -246,7 +248,7 @@ class InvalidRange(
     message="The requested range is not satisfiable",
     fields=("RangeRequested", "ActualObjectSize"),
 ):
-    """Raised with ``Content-Range: bytes */size``."""
+    """The range is outside the object. Raise it with ``Content-Range: bytes */size``."""
 
 
 class InvalidPartNumber(
@@ -255,7 +257,7 @@ class InvalidPartNumber(
     message="The requested partnumber is not satisfiable",
     fields=("PartNumberRequested", "ActualPartCount"),
 ):
-    """Beyond the last part."""
+    """The part number is beyond the object's last part."""
 
 
 class PreconditionFailed(
@@ -264,7 +266,7 @@ class PreconditionFailed(
     message="At least one of the pre-conditions you specified did not hold",
     fields=("Condition",),
 ):
-    """``Condition``: the header that did not hold."""
+    """A condition failed. ``Condition`` names its header."""
 
 
 # --- bodies ---------------------------------------------------------------------------------------
@@ -274,7 +276,7 @@ class BadDigest(
     message="The Content-MD5 you specified did not match what we received.",
     fields=("ExpectedDigest", "CalculatedDigest"),
 ):
-    """MD5 (with fields) or a checksum (``message`` names it)."""
+    """The body does not match its MD5 (with fields) or the checksum that ``message`` names."""
 
 
 class InvalidDigest(
@@ -283,7 +285,7 @@ class InvalidDigest(
     message="The Content-MD5 you specified was invalid.",
     fields=("Content-MD5",),
 ):
-    """Not base64 of 16 bytes."""
+    """Content-MD5 is not the base64 of 16 bytes."""
 
 
 class EntityTooLarge(
@@ -292,11 +294,11 @@ class EntityTooLarge(
     message="Your proposed upload exceeds the maximum allowed size",
     fields=("ProposedSize", "MaxSizeAllowed"),
 ):
-    """Over 5 GiB."""
+    """The upload exceeds its size limit, which is 5 GiB for one PUT or part."""
 
 
 class IncompleteBody(S3Error, status=400, message="The request body terminated unexpectedly"):
-    """Shorter or longer than announced, or broken aws-chunked framing."""
+    """The body is shorter or longer than announced, or its aws-chunked framing is broken."""
 
 
 class InvalidChunkSizeError(
@@ -305,13 +307,14 @@ class InvalidChunkSizeError(
     message="Only the last chunk is allowed to have a size less than 8192 bytes",
     fields=("Chunk", "BadChunkSize"),
 ):
-    """Status unsure (s3.md 9)."""
+    """A chunk before the last is too small. The status that AWS uses is unconfirmed."""
 
 
 class MalformedTrailerError(
     S3Error,
     status=400,
-    message="The request contained trailing data that was not well-formed or did not conform to our published schema.",
+    message="The request contained trailing data that was not well-formed or did not conform to"
+    " our published schema.",
 ):
     """The trailer is not exactly the one that ``x-amz-trailer`` announced."""
 
@@ -319,16 +322,17 @@ class MalformedTrailerError(
 class MissingContentLength(
     S3Error, status=411, message="You must provide the Content-Length HTTP header."
 ):
-    """Also a missing or unreadable ``x-amz-decoded-content-length``."""
+    """Content-Length or ``x-amz-decoded-content-length`` is missing or invalid."""
 
 
 class RequestTimeout(
     S3Error,
     status=400,
-    message="Your socket connection to the server was not read from or written to within the timeout period."
+    message="Your socket connection to the server was not read from or written to within the"
+    " timeout period."
     " Idle connections will be closed.",
 ):
-    """Raised with ``close``."""
+    """The client stopped sending. Raise it with ``close``."""
 
 
 class XAmzContentSHA256Mismatch(
@@ -344,11 +348,12 @@ class XAmzContentSHA256Mismatch(
 class BucketAlreadyExists(
     S3Error,
     status=409,
-    message="The requested bucket name is not available. The bucket namespace is shared by all users of the system."
+    message="The requested bucket name is not available. The bucket namespace is shared by all"
+    " users of the system."
     " Please select a different name and try again.",
     fields=("BucketName",),
 ):
-    """It belongs to another account."""
+    """Another account owns a bucket of this name."""
 
 
 class BucketAlreadyOwnedByYou(
@@ -357,7 +362,7 @@ class BucketAlreadyOwnedByYou(
     message="Your previous request to create the named bucket succeeded and you already own it.",
     fields=("BucketName",),
 ):
-    """Outside us-east-1; there, creating again is a 200."""
+    """The caller already owns the bucket. In us-east-1 a plain repeated CreateBucket gets a 200."""
 
 
 class BucketNotEmpty(
@@ -366,15 +371,16 @@ class BucketNotEmpty(
     message="The bucket you tried to delete is not empty",
     fields=("BucketName",),
 ):
-    """Any object blocks it."""
+    """The bucket still has an object, a version or a delete marker."""
 
 
 class IllegalLocationConstraintException(
     S3Error,
     status=400,
-    message="The location constraint is incompatible for the region specific endpoint this request was sent to.",
+    message="The location constraint is incompatible for the region specific endpoint this request"
+    " was sent to.",
 ):
-    """None, or another region's, while the region is not us-east-1."""
+    """The region is not us-east-1, and the location constraint is missing or names another."""
 
 
 class InvalidLocationConstraint(
@@ -383,23 +389,23 @@ class InvalidLocationConstraint(
     message="The specified location-constraint is not valid",
     fields=("LocationConstraint",),
 ):
-    """Any constraint in us-east-1."""
+    """The region is us-east-1, which accepts no location constraint."""
 
 
 class InvalidBucketName(
     S3Error, status=400, message="The specified bucket is not valid.", fields=("BucketName",)
 ):
-    """S3 user guide, bucket naming rules."""
+    """The name breaks the bucket naming rules of the S3 User Guide."""
 
 
 class NoSuchBucket(
     S3Error, status=404, message="The specified bucket does not exist", fields=("BucketName",)
 ):
-    """Also every name that could not exist."""
+    """The bucket does not exist, or no bucket can have this name."""
 
 
 class NoSuchKey(S3Error, status=404, message="The specified key does not exist.", fields=("Key",)):
-    """Absent, or ``If-Match`` on an absent key."""
+    """The key does not exist. A write with ``If-Match`` on a missing key also gets this error."""
 
 
 class NoSuchVersion(
@@ -408,7 +414,7 @@ class NoSuchVersion(
     message="The specified version does not exist.",
     fields=("Key", "VersionId"),
 ):
-    """In the answer of DeleteObjects, for an id we never issued."""
+    """The version does not exist. DeleteObjects also reports it for an id that SOS never issued."""
 
 
 class InvalidTag(
@@ -417,7 +423,7 @@ class InvalidTag(
     message="The tag provided was not a valid tag.",
     fields=("TagKey", "TagValue"),
 ):
-    """``message`` says what is wrong with it."""
+    """A tag is invalid for the reason in ``message``."""
 
 
 class MalformedPOSTRequest(
@@ -425,7 +431,7 @@ class MalformedPOSTRequest(
     status=400,
     message="The body of your POST request is not well-formed multipart/form-data.",
 ):
-    """A browser form that cannot be read."""
+    """A browser form cannot be parsed."""
 
 
 class MaxPostPreDataLengthExceededError(
@@ -433,45 +439,49 @@ class MaxPostPreDataLengthExceededError(
     status=400,
     message="Your POST request fields preceding the upload file were too large.",
 ):
-    """Over 20 KiB."""
+    """The form fields before the file exceed 20 KiB."""
 
 
 class InvalidPolicyDocument(
     S3Error,
     status=400,
-    message="The content of the form does not meet the conditions specified in the policy document.",
+    message="The content of the form does not meet the conditions specified in the policy"
+    " document.",
 ):
-    """``message`` says what is wrong with it."""
+    """The policy of a browser form is invalid for the reason in ``message``."""
 
 
 class NoSuchUpload(
     S3Error,
     status=404,
-    message="The specified multipart upload does not exist. The upload ID might be invalid, or the multipart upload"
+    message="The specified multipart upload does not exist. The upload ID might be invalid, or the"
+    " multipart upload"
     " might have been aborted or completed.",
     fields=("UploadId",),
 ):
-    """Also one of another key."""
+    """The upload does not exist, or belongs to another key."""
 
 
-# --- multipart uploads ------------------------------------------------------------------------------
+# --- multipart uploads ----------------------------------------------------------------------------
 class InvalidPart(
     S3Error,
     status=400,
-    message="One or more of the specified parts could not be found. The part might not have been uploaded, or the"
+    message="One or more of the specified parts could not be found. The part might not have been"
+    " uploaded, or the"
     " specified entity tag might not have matched the part's entity tag.",
     fields=("UploadId", "PartNumber", "ETag"),
 ):
-    """In the list of a CompleteMultipartUpload."""
+    """A part that a CompleteMultipartUpload lists is missing or has another ETag or checksum."""
 
 
 class InvalidPartOrder(
     S3Error,
     status=400,
-    message="The list of parts was not in ascending order. The parts list must be specified in order by part number.",
+    message="The list of parts was not in ascending order. The parts list must be specified in"
+    " order by part number.",
     fields=("UploadId",),
 ):
-    """Also a gap, where the checksum is of the parts' checksums."""
+    """The part numbers do not ascend, or have a gap although the checksum is composite."""
 
 
 class EntityTooSmall(
@@ -480,21 +490,22 @@ class EntityTooSmall(
     message="Your proposed upload is smaller than the minimum allowed size",
     fields=("ProposedSize", "MinSizeAllowed", "PartNumber", "ETag"),
 ):
-    """A part that is not the last and has less than 5 MiB."""
+    """A part other than the last is smaller than 5 MiB."""
 
 
 class ConditionalRequestConflict(
     S3Error,
     status=409,
-    message="The conditional request cannot succeed due to a conflicting operation against this resource.",
+    message="The conditional request cannot succeed due to a conflicting operation against this"
+    " resource.",
     fields=("Condition", "Key"),
 ):
-    """The key was written or deleted since its upload began."""
+    """The key was written or deleted after its multipart upload began."""
 
 
-# --- configuration that is not there (s3.md 1.4) ----------------------------------------------------
+# --- bucket and object configuration --------------------------------------------------------------
 class AccessControlListNotSupported(S3Error, status=400, message="The bucket does not allow ACLs"):
-    """Its owner owns every object (BucketOwnerEnforced)."""
+    """ACLs are disabled, because the bucket owner owns every object (BucketOwnerEnforced)."""
 
 
 class InvalidBucketAclWithBlockPublicAccessError(
@@ -502,7 +513,7 @@ class InvalidBucketAclWithBlockPublicAccessError(
     status=400,
     message="Bucket cannot have public ACLs set with BlockPublicAccess enabled",
 ):
-    """CreateBucket with a public ACL."""
+    """A CreateBucket asks for a public ACL while public access is blocked."""
 
 
 class InvalidBucketAclWithObjectOwnership(
@@ -510,7 +521,7 @@ class InvalidBucketAclWithObjectOwnership(
     status=400,
     message="Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting",
 ):
-    """One of them has to go."""
+    """A CreateBucket asks for an ACL, but its object ownership disables ACLs."""
 
 
 class MissingSecurityHeader(
@@ -519,31 +530,32 @@ class MissingSecurityHeader(
     message="Your request was missing a required header",
     fields=("MissingHeaderName",),
 ):
-    """An ACL is to be set, and none is said."""
+    """A request to set an ACL has neither an ACL header nor a body."""
 
 
 class MalformedACLError(
     S3Error,
     status=400,
-    message="The XML you provided was not well-formed or did not validate against our published schema",
+    message="The XML you provided was not well-formed or did not validate against our published"
+    " schema",
 ):
-    """The document of a PutBucketAcl or PutObjectAcl."""
+    """The document of a PutBucketAcl or PutObjectAcl is invalid."""
 
 
 class MalformedPolicy(S3Error, status=400, message="Policy has invalid syntax"):
-    """Not a policy, or one that could not be evaluated here: it is never stored."""
+    """The bucket policy is invalid, or SOS cannot evaluate it. It is not stored."""
 
 
 class PolicyTooLarge(
     S3Error, status=400, message="Policy exceeds the maximum allowed document size."
 ):
-    """Over 20 KiB."""
+    """The bucket policy exceeds 20 KiB."""
 
 
 class NoSuchBucketPolicy(
     S3Error, status=404, message="The bucket policy does not exist", fields=("BucketName",)
 ):
-    """``?policy``, ``?policyStatus``."""
+    """The answer to ``?policy`` and ``?policyStatus`` if the bucket has no policy."""
 
 
 class NoSuchConfiguration(
@@ -552,13 +564,13 @@ class NoSuchConfiguration(
     message="The specified configuration does not exist.",
     fields=("BucketName",),
 ):
-    """One named analytics, inventory, metrics or tiering configuration."""
+    """The named analytics, inventory, metrics or tiering configuration does not exist."""
 
 
 class NoSuchCORSConfiguration(
     S3Error, status=404, message="The CORS configuration does not exist", fields=("BucketName",)
 ):
-    """``?cors``."""
+    """The answer to ``?cors`` if the bucket has no CORS rules."""
 
 
 class NoSuchLifecycleConfiguration(
@@ -567,7 +579,7 @@ class NoSuchLifecycleConfiguration(
     message="The lifecycle configuration does not exist",
     fields=("BucketName",),
 ):
-    """``?lifecycle``."""
+    """The answer to ``?lifecycle`` if the bucket has no lifecycle rules."""
 
 
 class NoSuchPublicAccessBlockConfiguration(
@@ -576,13 +588,13 @@ class NoSuchPublicAccessBlockConfiguration(
     message="The public access block configuration was not found",
     fields=("BucketName",),
 ):
-    """``?publicAccessBlock``."""
+    """The answer to ``?publicAccessBlock`` if the block was deleted."""
 
 
 class NoSuchTagSet(
     S3Error, status=404, message="The TagSet does not exist", fields=("BucketName",)
 ):
-    """Bucket ``?tagging``."""
+    """The answer to ``?tagging`` if the bucket has no tags."""
 
 
 class NoSuchWebsiteConfiguration(
@@ -591,7 +603,7 @@ class NoSuchWebsiteConfiguration(
     message="The specified bucket does not have a website configuration",
     fields=("BucketName",),
 ):
-    """``?website``."""
+    """The answer to ``?website``, which SOS cannot configure."""
 
 
 class ObjectLockConfigurationNotFoundError(
@@ -600,7 +612,7 @@ class ObjectLockConfigurationNotFoundError(
     message="Object Lock configuration does not exist for this bucket",
     fields=("BucketName",),
 ):
-    """``?object-lock``."""
+    """The answer to ``?object-lock`` if the bucket has no object lock."""
 
 
 class NoSuchObjectLockConfiguration(
@@ -609,7 +621,7 @@ class NoSuchObjectLockConfiguration(
     message="The specified object does not have a ObjectLock configuration",
     fields=("Key",),
 ):
-    """``?retention``, ``?legal-hold`` of a version without."""
+    """The answer to ``?retention`` or ``?legal-hold`` if the version has none."""
 
 
 class InvalidBucketState(
@@ -617,7 +629,7 @@ class InvalidBucketState(
     status=409,
     message="The request is not valid with the current state of the bucket.",
 ):
-    """Object lock needs versioning, for ever."""
+    """Object lock requires versioning to be enabled, and to stay enabled."""
 
 
 class OwnershipControlsNotFoundError(
@@ -626,7 +638,7 @@ class OwnershipControlsNotFoundError(
     message="The bucket ownership controls were not found",
     fields=("BucketName",),
 ):
-    """``?ownershipControls``."""
+    """The answer to ``?ownershipControls`` if the controls were deleted."""
 
 
 class ReplicationConfigurationNotFoundError(
@@ -635,7 +647,7 @@ class ReplicationConfigurationNotFoundError(
     message="The replication configuration was not found",
     fields=("BucketName",),
 ):
-    """``?replication``."""
+    """The answer to ``?replication``, which SOS cannot configure."""
 
 
 class ServerSideEncryptionConfigurationNotFoundError(
@@ -644,18 +656,18 @@ class ServerSideEncryptionConfigurationNotFoundError(
     message="The server side encryption configuration was not found",
     fields=("BucketName",),
 ):
-    """``?encryption``."""
+    """The answer to ``?encryption``, which SOS cannot configure."""
 
 
-# --- us -------------------------------------------------------------------------------------------
+# --- server errors --------------------------------------------------------------------------------
 class InternalError(
     S3Error, status=500, message="We encountered an internal error. Please try again."
 ):
-    """Perhaps applied, or our bug."""
+    """The request may have been applied, or it hit a bug in SOS."""
 
 
 class SlowDown(S3Error, status=503, message="Please reduce your request rate.", headers=RETRY):
-    """Certainly not applied, for whatever reason: SDKs back off at this code (s3.md 9)."""
+    """The request was certainly not applied. SDKs back off at this code, whatever the cause."""
 
 
 class ServiceUnavailable(
@@ -664,4 +676,4 @@ class ServiceUnavailable(
     message="The cluster cannot take this request now. Please try again.",
     headers=RETRY,
 ):
-    """Certainly not applied."""
+    """The request was certainly not applied, because this node cannot serve it."""

@@ -1,7 +1,4 @@
-"""GetObjectAttributes: which were asked for, and their document. Pure.
-
-Source: s3.md 1.2 (S3 API: GetObjectAttributes).
-"""
+"""The request headers and the result document of GetObjectAttributes. Pure."""
 
 from __future__ import annotations
 
@@ -20,12 +17,13 @@ ATTRIBUTES: Final = frozenset({"ETag", "Checksum", "ObjectParts", "StorageClass"
 
 
 def parse_attributes(headers: Mapping[str, str]) -> frozenset[str]:
-    """``x-amz-object-attributes``. Raises: InvalidRequest, InvalidArgument."""
+    """Parse ``x-amz-object-attributes``. Raises: InvalidRequest, InvalidArgument."""
     text = headers.get("x-amz-object-attributes", "")
     names = [name.strip() for name in text.split(",") if name.strip()]
     if not names:
         raise InvalidRequest(
-            message="The x-amz-object-attributes header specifying the attributes to be retrieved is either missing"
+            message="The x-amz-object-attributes header specifying the attributes to be retrieved"
+            " is either missing"
             " or empty"
         )
     for name in names:
@@ -37,7 +35,10 @@ def parse_attributes(headers: Mapping[str, str]) -> frozenset[str]:
 
 
 def parse_parts_page(headers: Mapping[str, str]) -> tuple[int, int]:
-    """``x-amz-part-number-marker`` and ``x-amz-max-parts``; one that is no number is ignored (seen)."""
+    """Return ``x-amz-part-number-marker`` and ``x-amz-max-parts``.
+
+    Like AWS, SOS ignores a value that is not a number.
+    """
     most = _number(headers, "x-amz-max-parts", LIST_KEYS_MAX)
     return _number(headers, "x-amz-part-number-marker", 0), min(most, LIST_KEYS_MAX)
 
@@ -55,7 +56,10 @@ def render_attributes(
     after: int,
     max_parts: int,
 ) -> bytes:
-    """GetObjectAttributesResponse. ``parts``: of the object, with numbers above ``after``; one more than fit, if any."""
+    """Render a ``GetObjectAttributesResponse``.
+
+    ``parts`` are those with numbers above ``after``, with one extra if the page is truncated.
+    """
     elements = []
     if "ETag" in wanted:
         elements.append(element("ETag", record.etag))
@@ -77,7 +81,7 @@ def render_attributes(
 def _render_parts(
     record: ObjectRecord, parts: Sequence[PartRecord], after: int, max_parts: int
 ) -> str:
-    """Parts are listed only where each has a checksum of its own (s3.md 1.2)."""
+    """Render ``ObjectParts``. It lists the parts only if the object has a composite checksum."""
     count = element("PartsCount", str(record.part_count))
     if not record.composite:
         return f"<ObjectParts>{count}</ObjectParts>"

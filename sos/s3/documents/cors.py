@@ -1,6 +1,6 @@
-"""Cross-origin resource sharing: the configuration of a bucket, and what browsers are told. Pure.
+"""A bucket's CORS configuration, and the response headers that follow from it. Pure.
 
-Source: s3.md 1.3 (S3 API: PutBucketCors; UG: cors; Fetch standard, 3.2). The first rule that matches counts.
+The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch standard, 3.2.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Headers = list[tuple[str, str]]
 
 RULES_MAX: Final = 100
 _METHODS: Final = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
-_NAMES_MAX: Final = 256  # of headers in one preflight: each is held against every rule
+_NAMES_MAX: Final = 256  # headers in one preflight; each is compared with every rule
 _ID_CHARS_MAX: Final = 255
 # "*" exposes every header, except to a request with credentials (Fetch standard, CORS protocol).
 _EXPOSED: Final = (
@@ -37,7 +37,7 @@ _VARY: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CorsRule:
-    """One ``CORSRule``. A ``*`` in an origin or a header stands for any characters."""
+    """One ``CORSRule``. A ``*`` in an origin or a header matches any characters."""
 
     origins: tuple[str, ...]
     methods: tuple[str, ...]
@@ -48,7 +48,7 @@ class CorsRule:
 
 
 def parse_cors(data: bytes) -> tuple[CorsRule, ...]:
-    """The rules of a ``CORSConfiguration``. Raises: MalformedXML, InvalidRequest."""
+    """Parse a ``CORSConfiguration``. Raises: MalformedXML, InvalidRequest."""
     nodes = parse_document(data, "CORSConfiguration")
     rules = tuple(map(_parse_rule, nodes))
     if len(rules) > RULES_MAX:
@@ -64,7 +64,8 @@ def _parse_rule(node: XmlNode) -> CorsRule:
     for method in methods:
         if method not in _METHODS:
             raise InvalidRequest(
-                message=f"Found unsupported HTTP method in CORS config. Unsupported method is {method}"
+                message="Found unsupported HTTP method in CORS config. Unsupported method is"
+                f" {method}"
             )
     headers = found.get("AllowedHeader", [])
     for kind, texts in (("AllowedOrigin", origins), ("AllowedHeader", headers)):
@@ -93,7 +94,7 @@ def _parse_rule(node: XmlNode) -> CorsRule:
 
 
 def render_cors(rules: Sequence[CorsRule]) -> bytes:
-    """``CORSConfiguration``."""
+    """Render a ``CORSConfiguration``."""
     return document("CORSConfiguration", *map(_render_rule, rules))
 
 
@@ -112,7 +113,7 @@ def _render_rule(rule: CorsRule) -> str:
 
 
 def pack_cors(rules: Sequence[CorsRule]) -> bytes:
-    """The rules as the bucket's setting keeps them."""
+    """Encode the rules for the catalog."""
     return pack(
         [
             (rule.origins, rule.methods, rule.headers, rule.exposed, rule.max_age_s, rule.name)
@@ -122,7 +123,7 @@ def pack_cors(rules: Sequence[CorsRule]) -> bytes:
 
 
 def unpack_cors(data: bytes) -> tuple[CorsRule, ...]:
-    """Rules from ``pack_cors``."""
+    """Decode the result of ``pack_cors``."""
     return tuple(
         CorsRule(
             origins=tuple(origins),
@@ -136,7 +137,7 @@ def unpack_cors(data: bytes) -> tuple[CorsRule, ...]:
     )
 
 
-# --- what browsers are told -------------------------------------------------------------------------
+# --- response headers -----------------------------------------------------------------------------
 def allow_all_rule(origin: str) -> CorsRule:
     """The rule that MinIO mode applies to a request from ``origin`` if the bucket has no rules.
 
@@ -150,7 +151,10 @@ def allow_all_rule(origin: str) -> CorsRule:
 def preflight_headers(
     rules: Sequence[CorsRule], *, origin: str, method: str, requested: str
 ) -> Headers | None:
-    """The answer to OPTIONS; ``None``: no rule matches. ``requested``: ``Access-Control-Request-Headers``."""
+    """Return the headers that answer a preflight, or None if no rule matches.
+
+    ``requested`` is the value of ``Access-Control-Request-Headers``.
+    """
     names = [name.strip().lower() for name in requested.split(",") if name.strip()]
     if len(names) > _NAMES_MAX:
         return None
@@ -166,7 +170,10 @@ def preflight_headers(
 
 
 def response_headers(rules: Sequence[CorsRule], *, origin: str, method: str) -> Headers:
-    """What the answer to a real request carries, errors too; nothing, if no rule matches."""
+    """Return the headers for the response to an actual request, including an error response.
+
+    The list is empty if no rule matches.
+    """
     for rule in rules:
         if method in rule.methods and _matches_any(rule.origins, origin):
             return _origin_headers(rule, origin)
@@ -188,9 +195,12 @@ def _origin_headers(rule: CorsRule, origin: str) -> Headers:
 
 
 def _allows_all(patterns: Sequence[str], names: Sequence[str]) -> bool:
-    """Whether a pattern matches each of ``names``, which are in lower case. Looked up: there may be thousands of patterns."""
+    """Return whether each of ``names``, which are in lower case, matches a pattern.
+
+    The patterns are indexed first, because a rule may have thousands.
+    """
     whole: set[str] = set()
-    around: dict[str, list[str]] = {}  # what stands behind the star, by what stands before it
+    around: dict[str, list[str]] = {}  # maps the text before a star to the texts after it
     for pattern in patterns:
         before, star, after = pattern.lower().partition("*")
         if star:

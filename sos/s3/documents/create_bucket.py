@@ -1,7 +1,4 @@
-"""What a CreateBucket asks for besides a name: where, with which tags, and open to whom. Pure.
-
-Source: s3.md 1.1.2, 1.3 (S3 API: CreateBucket).
-"""
+"""Validates the location, tags, ACL and object ownership that a CreateBucket asks for. Pure."""
 
 from __future__ import annotations
 
@@ -30,14 +27,17 @@ _NEEDS_OWNERSHIP: Final = (
 
 
 class BucketConfiguration(NamedTuple):
-    """``CreateBucketConfiguration``. ``constraint is None``: there was none."""
+    """A ``CreateBucketConfiguration``. ``constraint`` is None if it has no LocationConstraint."""
 
     constraint: str | None = None
     tags: Tags = ()
 
 
 def parse_create_bucket(data: bytes) -> BucketConfiguration:
-    """The body of a CreateBucket. Raises: MalformedXML, NotImplemented, InvalidTag, BadRequest."""
+    """Parse the body of a CreateBucket.
+
+    Raises: MalformedXML, NotImplemented, InvalidTag, BadRequest.
+    """
     if not data:
         return BucketConfiguration()
     found = BucketConfiguration()
@@ -79,9 +79,12 @@ def check_location(constraint: str | None, settings: S3Settings) -> None:
 def first_settings(
     acl: str, ownership: str, *, is_open: bool
 ) -> tuple[tuple[BucketSetting, bytes], ...]:
-    """The rows of a new bucket; none for one that is as AWS makes them since 2023.
+    """Return the settings to store with a new bucket.
 
-    ``acl``, ``ownership``: what CreateBucket asks for, empty for nothing. ``is_open``: the setting ``s3.new_bucket_acl``.
+    A bucket with AWS's defaults since 2023 (no ACLs, public access blocked) needs none. ``acl`` and
+    ``ownership`` come from the request, and are empty if it omits them. ``is_open`` reflects the
+    setting ``s3.new_bucket_acl``.
+
     Raises: InvalidBucketAclWithObjectOwnership, InvalidBucketAclWithBlockPublicAccessError.
     """
     default = Ownership.WRITER if is_open else Ownership.ENFORCED
@@ -110,7 +113,10 @@ def first_settings(
 
 
 def has_first_settings(acl: str, ownership: str, rows: tuple[bytes | None, bytes | None]) -> bool:
-    """Whether a bucket that is there is what a CreateBucket asks for; ``rows``: its ACL and its ownership as stored."""
+    """Return whether an existing bucket has the ACL and ownership that a CreateBucket asks for.
+
+    ``rows`` are the bucket's stored ACL and ownership.
+    """
     stored_acl, stored_ownership = rows
     there = (stored_acl or b"").decode()
     return (not ownership or Ownership(ownership) is ownership_of(stored_ownership)) and (

@@ -1,7 +1,8 @@
-"""Lifecycle rules as clients write and read them: the document of a bucket, and headers that name a rule. Pure.
+"""The lifecycle configuration document, and the response headers that name a rule. Pure.
 
-Source: s3.md 1.3, 11 (S3 API: PutBucketLifecycleConfiguration; UG: intro-lifecycle-rules). What the rules mean stands in
-``sos.catalog.schema.lifecycle``. Objects are never moved to another storage class, so such rules are refused.
+The format is that of PutBucketLifecycleConfiguration in the S3 API.
+``sos.catalog.schema.lifecycle`` evaluates the rules. SOS never moves objects to another storage
+class, so it refuses transition rules.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
 
 RULES_MAX: Final = 1000
 MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"
-MINIMUM: Final = "all_storage_classes_128K"  # AWS's default; it is about transitions only
+MINIMUM: Final = "all_storage_classes_128K"  # AWS's default; it affects only transitions
 _ID_CHARS_MAX: Final = 255
 _NEWER_MAX: Final = 100
 _NUMBER_MAX: Final = (1 << 31) - 1
@@ -49,9 +50,9 @@ _SIZE_MAX: Final = 50 * 1000**4
 _MINIO_HINT: Final = "SOS accepts this document with --s3-compat minio."
 
 
-# --- the document of a client -------------------------------------------------------------------------
+# --- parsing --------------------------------------------------------------------------------------
 def parse_lifecycle(data: bytes, *, minio_compat: bool = False) -> Rules:
-    """The rules of a ``LifecycleConfiguration``.
+    """Parse a ``LifecycleConfiguration``.
 
     ``minio_compat`` also accepts rules that MinIO's SDKs write and AWS refuses.
 
@@ -88,7 +89,7 @@ def _parse_rules(nodes: list[XmlNode], minio_compat: bool) -> Rules:
 
 
 def _named(rule: LifecycleRule, at: int) -> LifecycleRule:
-    """A rule without an ID gets one that no client would choose (S3 API: LifecycleRule)."""
+    """Give a rule without an ID one that no client would choose (S3 API, LifecycleRule)."""
     if rule.name:
         return rule
     digest = hashlib.sha256(at.to_bytes(2, "big") + pack_rules((rule,))).digest()
@@ -112,7 +113,7 @@ def _parse_rule(node: XmlNode, minio_compat: bool) -> LifecycleRule:
 
 
 def _check_actions(rule: LifecycleRule) -> None:
-    """Which actions there are, and go with which filter (UG: intro-lifecycle-rules)."""
+    """Check that the rule has an action, and that its actions are valid with its filter."""
     actions = (rule.days, rule.date_ms, rule.removes_markers, rule.noncurrent_days, rule.abort_days)
     if all(action is None for action in actions):
         raise InvalidRequest(message="At least one action needs to be specified in a rule")
@@ -127,7 +128,7 @@ def _check_actions(rule: LifecycleRule) -> None:
 
 
 def _with_filter(rule: LifecycleRule, parent: XmlNode, minio_compat: bool) -> LifecycleRule:
-    """Either a ``Filter``, or the ``Prefix`` of the first version of this document."""
+    """Add the rule's ``Filter``, or the legacy ``Prefix`` that stands in its place."""
     node, prefix = child_named(parent, "Filter"), child_texts(parent).get("Prefix")
     if node is None and prefix is None:
         if not minio_compat:
@@ -207,7 +208,7 @@ def _with_noncurrent(
 
 
 def _midnight(text: str) -> int:
-    """Raises: InvalidArgument."""
+    """Parse a date that must be midnight UTC. Raises: InvalidArgument."""
     time_ms = parse_iso_ms(text)
     assert time_ms is not None, "the schema checks dates"
     if time_ms % DAY_MS:
@@ -216,7 +217,7 @@ def _midnight(text: str) -> int:
 
 
 def _number(parent: XmlNode, name: str, number_max: int) -> int | None:
-    """The number in the child ``name``, if there is one. Raises: MalformedXML."""
+    """Return the number in the child ``name``, or None if it is absent. Raises: MalformedXML."""
     node = child_named(parent, name)
     if node is None:
         return None
@@ -227,7 +228,7 @@ def _number(parent: XmlNode, name: str, number_max: int) -> int | None:
 
 
 def _size(parent: XmlNode, name: str) -> int | None:
-    """Raises: MalformedXML."""
+    """Return the size in the child ``name``, or None if it is absent. Raises: MalformedXML."""
     size_bytes = _number(parent, name, _SIZE_MAX)
     if size_bytes is not None and size_bytes < 0:
         raise malformed(parent, f"has a negative <{name}>")
@@ -235,7 +236,7 @@ def _size(parent: XmlNode, name: str) -> int | None:
 
 
 def _positive(action: XmlNode, name: str) -> int | None:
-    """Raises: MalformedXML, InvalidArgument."""
+    """Like ``_number``, but require at least 1. Raises: MalformedXML, InvalidArgument."""
     number = _number(action, name, _NUMBER_MAX)
     if number is not None and number < 1:
         raise InvalidArgument(
@@ -245,14 +246,14 @@ def _positive(action: XmlNode, name: str) -> int | None:
 
 
 def check_lifecycle_headers(headers: Mapping[str, str]) -> None:
-    """Raises: NotImplemented, for a smallest size of what is moved other than AWS's default."""
+    """Refuse a minimum size for transitions other than AWS's default. Raises: NotImplemented."""
     if headers.get(MINIMUM_HEADER, MINIMUM) != MINIMUM:
         raise FeatureNotImplemented(MINIMUM_HEADER)
 
 
-# --- what clients read --------------------------------------------------------------------------------
+# --- rendering ------------------------------------------------------------------------------------
 def render_lifecycle(rules: Rules) -> bytes:
-    """``LifecycleConfiguration``."""
+    """Render a ``LifecycleConfiguration``."""
     return document("LifecycleConfiguration", *map(_render_rule, rules))
 
 
@@ -298,7 +299,7 @@ def _render_filter(rule: LifecycleRule) -> str:
 
 
 def expiration_headers(expiry: Expiry | None) -> list[tuple[str, str]]:
-    """Of an object that a rule lets go."""
+    """Return the ``x-amz-expiration`` header if a rule will expire the object."""
     if expiry is None:
         return []
     date, rule = format_http_date(expiry.when_ms // 1000), quote(expiry.rule, safe="")
@@ -306,7 +307,7 @@ def expiration_headers(expiry: Expiry | None) -> list[tuple[str, str]]:
 
 
 def abort_headers(expiry: Expiry | None) -> list[tuple[str, str]]:
-    """The same of an upload in progress (S3 API: CreateMultipartUpload)."""
+    """Return the ``x-amz-abort-*`` headers if a rule will abort the upload."""
     if expiry is None:
         return []
     date, rule = format_http_date(expiry.when_ms // 1000), quote(expiry.rule, safe="")

@@ -1,7 +1,7 @@
-"""Parameters, positions and tokens of listings. Pure; the walk over the keys itself is the catalog's.
+"""The parameters, positions and continuation tokens of listings. Pure.
 
-Source: s3.md 6.1-6.3, 6.5 (S3 API: ListObjectsV2, ListObjects, ListObjectVersions). One rule: a page is the first
-``max_keys`` entries greater than a position, in byte order, whatever else the request says.
+A page is the first ``max_keys`` entries that are greater than a position, in byte order. The
+catalog does the scan. See "Listings" in docs/internals/s3-rules.md.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ INT32_MAX: Final = 2**31 - 1
 _TOKEN_VERSION: Final = b"\x01"
 _INSIDE_VERSION: Final = b"\x02"
 _MAC_BYTES: Final = 16
-_TOKEN: Final = re.compile(r"[\w-]{1,2048}", re.ASCII)  # of a 1,024-byte key: under 1,400
+# The token for a 1,024-byte key has fewer than 1,400 characters.
+_TOKEN: Final = re.compile(r"[\w-]{1,2048}", re.ASCII)
 _INTEGER: Final = re.compile(r"-?\d{1,20}", re.ASCII)
 _UPLOAD_ID: Final = re.compile(r"[0-9a-f]{32}")
 _KEYS_DOMAIN: Final = b"sos list keys\x00"
@@ -33,7 +34,10 @@ _BUCKETS_DOMAIN: Final = b"sos list buckets\x00"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListParameters:
-    """What every listing of keys takes. ``delimiter``: empty for none. ``max_keys`` is at most 1,000."""
+    """The parameters that all listings of keys share.
+
+    ``delimiter`` is empty if there is none. ``max_keys`` is at most 1,000.
+    """
 
     prefix: str
     delimiter: str
@@ -44,7 +48,10 @@ class ListParameters:
 def parse_list_parameters(
     params: Mapping[str, str], *, size_name: str = "max-keys"
 ) -> ListParameters:
-    """Read ``prefix``, ``delimiter``, ``encoding-type`` and the page size. Raises: InvalidArgument."""
+    """Parse ``prefix``, ``delimiter``, ``encoding-type`` and the page size.
+
+    Raises: InvalidArgument.
+    """
     encoding = params.get("encoding-type")
     if encoding is not None and encoding != "url":
         raise InvalidArgument(
@@ -76,7 +83,10 @@ def _parse_page_size(name: str, text: str) -> int:
 
 
 def parse_upload_marker(params: Mapping[str, str]) -> tuple[str, UploadId | None]:
-    """``key-marker`` and ``upload-id-marker``, which is ignored without the other (s3.md 6.6). Raises: InvalidArgument."""
+    """Return ``key-marker`` and ``upload-id-marker``. Raises: InvalidArgument.
+
+    The upload marker is ignored without a key marker.
+    """
     key_marker = params.get("key-marker", "")
     upload_marker = params.get("upload-id-marker", "")
     if not key_marker or not upload_marker:
@@ -87,7 +97,7 @@ def parse_upload_marker(params: Mapping[str, str]) -> tuple[str, UploadId | None
 
 
 def parse_version_marker(params: Mapping[str, str]) -> tuple[str, str]:
-    """``key-marker`` and ``version-id-marker`` as sent (s3.md 6.5). Raises: InvalidArgument."""
+    """Return ``key-marker`` and ``version-id-marker`` as sent. Raises: InvalidArgument."""
     key_marker = params.get("key-marker", "")
     version_marker = params.get("version-id-marker")
     if version_marker is None:
@@ -105,27 +115,34 @@ def parse_version_marker(params: Mapping[str, str]) -> tuple[str, str]:
     return key_marker, version_marker
 
 
-# --- tokens -----------------------------------------------------------------------------------------
+# --- tokens ---------------------------------------------------------------------------------------
 class ListPosition(NamedTuple):
-    """Where a page begins. ``is_inside``: the one before ended early there (``KeyPage.ends_early``)."""
+    """The position after which a page starts.
+
+    ``is_inside`` means that the previous page ended early (``KeyPage.ends_early``), so the position
+    may lie inside a common prefix.
+    """
 
     after: str
     is_inside: bool = False
 
 
 def seal_token(secret: bytes, last: str, *, is_inside: bool = False) -> str:
-    """A continuation token for the entries after ``last``; valid on every node, for ever (s3.md 6.3)."""
+    """Return a token for the entries after ``last``. It works on every node and never expires."""
     return _seal(secret, _KEYS_DOMAIN, last, _INSIDE_VERSION if is_inside else _TOKEN_VERSION)
 
 
 def open_token(secret: bytes, token: str) -> ListPosition:
-    """The position in a token of ours. Raises: InvalidArgument."""
+    """Verify a continuation token and return its position. Raises: InvalidArgument."""
     body = _open(secret, _KEYS_DOMAIN, token)
     return ListPosition(body[1:].decode(), is_inside=body.startswith(_INSIDE_VERSION))
 
 
 def list_position(secret: bytes, *, token: str | None, start_after: str | None) -> ListPosition:
-    """Where a ListObjectsV2 page begins: the token beats ``start-after``. Raises: InvalidArgument."""
+    """Return where a ListObjectsV2 page starts. Raises: InvalidArgument.
+
+    The token takes precedence over ``start-after``.
+    """
     if not token:
         return ListPosition(start_after or "")
     return open_token(secret, token)
@@ -137,7 +154,7 @@ def _seal(secret: bytes, domain: bytes, last: str, version: bytes = _TOKEN_VERSI
 
 
 def _open(secret: bytes, domain: bytes, token: str) -> bytes:
-    """Version and position. Raises: InvalidArgument."""
+    """Verify a token, and return its version byte and position. Raises: InvalidArgument."""
     raw = _decode_token(token)
     mac, body = raw[:_MAC_BYTES], raw[_MAC_BYTES:]
     if not body.startswith((_TOKEN_VERSION, _INSIDE_VERSION)) or not hmac.compare_digest(
@@ -148,7 +165,7 @@ def _open(secret: bytes, domain: bytes, token: str) -> bytes:
 
 
 def _decode_token(token: str) -> bytes:
-    # The decoder skips other characters, and from Python 3.15 on warns of some in the log.
+    # The base64 decoder skips invalid characters, and Python 3.15 logs a warning for some.
     if _TOKEN.fullmatch(token) is None:
         raise _incorrect_token(token)
     try:
@@ -167,17 +184,17 @@ def _incorrect_token(token: str) -> InvalidArgument:
     )
 
 
-# --- buckets ----------------------------------------------------------------------------------------
+# --- buckets --------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BucketPage:
-    """One page of a ListBuckets; ``next_token`` only if more follow."""
+    """One page of a ListBuckets. ``next_token`` is None on the last page."""
 
     buckets: tuple[BucketRecord, ...]
     next_token: str | None
 
 
 def parse_max_buckets(params: Mapping[str, str]) -> int:
-    """``max-buckets``, 1..10000; without it a listing pages at 10,000. Raises: InvalidArgument."""
+    """Return ``max-buckets``: 1 to 10,000, and 10,000 by default. Raises: InvalidArgument."""
     text = params.get("max-buckets")
     if text is None:
         return BUCKETS_MAX
@@ -194,9 +211,9 @@ def parse_max_buckets(params: Mapping[str, str]) -> int:
 def page_buckets(
     buckets: list[BucketRecord], *, secret: bytes, prefix: str, token: str, max_buckets: int
 ) -> BucketPage:
-    """The page after ``token`` (empty: from the start) of ``buckets``, which are in byte order of name.
+    """Return the page of ``buckets`` after ``token``, or the first page if the token is empty.
 
-    Raises: InvalidArgument.
+    ``buckets`` must be sorted by name. Raises: InvalidArgument.
     """
     after = _open(secret, _BUCKETS_DOMAIN, token)[1:].decode() if token else ""
     left = [bucket for bucket in buckets if bucket.name.startswith(prefix) and bucket.name > after]

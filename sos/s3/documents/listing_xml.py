@@ -1,6 +1,6 @@
-"""The documents of listings: one string join a page. Pure.
+"""Renders the result documents of listings, with one string join for each page. Pure.
 
-Source: s3.md 6.1, 6.2, 6.5, 6.6. A page of 1,000 keys is rendered on the event loop, so it must cost about a millisecond.
+Rendering runs on the event loop, so a page of 1,000 keys must take only about a millisecond.
 """
 
 from __future__ import annotations
@@ -18,30 +18,33 @@ from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml import document, element, escape, find_special, render_owner
 from sos.s3.routing.operations import ListObjects, ListObjectsV2, ListObjectVersions
 
-_ODD_IN_URL: Final = re.compile(r"[^A-Za-z0-9/\-_.*~]")
+_NEEDS_URL_ENCODING: Final = re.compile(r"[^A-Za-z0-9/\-_.*~]")
 _CHECKSUM: Final = {
     (algorithm, composite): f"<ChecksumAlgorithm>{algorithm.name}</ChecksumAlgorithm>"
     f"<ChecksumType>{COMPOSITE if composite else FULL_OBJECT}</ChecksumType>"
     for algorithm in ChecksumAlgorithm
     for composite in (False, True)
 }
-# Canonical ids of those who own entries and not the bucket, by how the catalog names them.
+# Maps the account of each object owner other than the bucket owner to its canonical id.
 Others = Mapping[AccountId, str]
 NO_OTHERS: Final[Others] = {}
 
 
 def encode_url(text: str) -> str:
-    """``encoding-type=url``: UTF-8 percent, space as ``+`` (s3.md 6.1). The result needs no escaping."""
-    return quote_plus(text, safe="/-_.*~") if _ODD_IN_URL.search(text) else text
+    """Percent-encode a key for ``encoding-type=url``, with a space as ``+``.
+
+    The result needs no XML escaping.
+    """
+    return quote_plus(text, safe="/-_.*~") if _NEEDS_URL_ENCODING.search(text) else text
 
 
 def encoder(parameters: ListParameters) -> Callable[[str], str]:
-    """How keys are written in a listing."""
+    """Return the function that encodes the keys of this listing."""
     return encode_url if parameters.encodes_url else escape
 
 
 def encoded(name: str, text: str, encode: Callable[[str], str]) -> str:
-    """One element whose text is part of a key."""
+    """Render an element whose text is a key or a part of one."""
     return f"<{name}>{encode(text)}</{name}>"
 
 
@@ -53,7 +56,7 @@ def render_list_objects_v2(
     next_token: str | None,
     others: Others = NO_OTHERS,
 ) -> bytes:
-    """ListBucketResult of version 2. ``next_token``: of a truncated page, from ``listing.seal_token``."""
+    """Render the result of a ListObjectsV2. ``next_token`` is set if the page is truncated."""
     encode = encoder(operation.list)
     parts = [
         element("Name", operation.bucket),
@@ -70,7 +73,7 @@ def render_list_objects_v2(
     owner = render_owner(owner_id) if operation.fetch_owner else ""
     _append_objects(parts, page, operation.list, owner)
     if owner and others:
-        _name_others(parts, page.objects, owner, others)
+        _set_other_owners(parts, page.objects, owner, others)
     _append_prefixes(parts, page.common_prefixes, encode)
     return document("ListBucketResult", *parts)
 
@@ -78,9 +81,10 @@ def render_list_objects_v2(
 def render_list_objects(
     operation: ListObjects, page: KeyPage, *, owner_id: str, others: Others = NO_OTHERS
 ) -> bytes:
-    """ListBucketResult of version 1.
+    """Render the result of a ListObjects.
 
-    ``NextMarker`` only with a delimiter (S3 API: ListObjects), and where the last key would not lead on.
+    AWS sends ``NextMarker`` only with a delimiter (S3 API, ListObjects). SOS also sends it if the
+    page ends early, because the client could not continue from the last key.
     """
     encode = encoder(operation.list)
     parts = [
@@ -95,7 +99,7 @@ def render_list_objects(
     owner = render_owner(owner_id)
     _append_objects(parts, page, operation.list, owner)
     if others:
-        _name_others(parts, page.objects, owner, others)
+        _set_other_owners(parts, page.objects, owner, others)
     _append_prefixes(parts, page.common_prefixes, encode)
     return document("ListBucketResult", *parts)
 
@@ -109,7 +113,11 @@ def render_list_versions(
     next_id: str | None,
     others: Others = NO_OTHERS,
 ) -> bytes:
-    """ListVersionsResult (s3.md 6.5). ``ids``: of the page's versions. ``next_id``: the version id marker behind the page's last version."""
+    """Render a ``ListVersionsResult``.
+
+    ``ids`` are the version ids of the page's entries. ``next_id`` is the version id marker of the
+    next page.
+    """
     encode = encoder(operation.list)
     parts = [
         element("Name", operation.bucket),
@@ -126,7 +134,7 @@ def render_list_versions(
     owner = render_owner(owner_id)
     _append_versions(parts, page, encode, owner, ids)
     if others:
-        _name_others(parts, page.versions, owner, others)
+        _set_other_owners(parts, page.versions, owner, others)
     _append_prefixes(parts, page.common_prefixes, encode)
     return document("ListVersionsResult", *parts)
 
@@ -138,13 +146,13 @@ def _append_versions(
     owner: str,
     ids: Sequence[str],
 ) -> None:
-    """One element per version; like ``_append_objects``, which says why it is written so."""
+    """Append one element for each version, with the optimizations of ``_append_objects``."""
     tail = f"</Size>{owner}<StorageClass>"
     previous: ChecksumAlgorithm | None = None
     previous_composite = False
     between = ""
-    is_odd = find_special if encode is escape else _ODD_IN_URL.search
-    if not is_odd("".join([entry[0] for entry in page.versions])):
+    needs_encoding = find_special if encode is escape else _NEEDS_URL_ENCODING.search
+    if not needs_encoding("".join([entry[0] for entry in page.versions])):
         encode = str
     for entry, is_latest, version_id in zip(page.versions, page.is_latest, ids, strict=True):
         key, size_bytes, etag, modified_ms, algorithm, composite, is_marker, _, _, _, _, label = (
@@ -174,7 +182,7 @@ def page_head(
     *,
     truncated: bool,
 ) -> list[str]:
-    """The elements between the position and the entries."""
+    """Render the elements between the position and the entries."""
     parts = [f"<{size_name}>{parameters.max_keys}</{size_name}>"]
     if parameters.delimiter:
         parts.append(encoded("Delimiter", parameters.delimiter, encode))
@@ -190,9 +198,17 @@ def _append_objects(
     parameters: ListParameters,
     owner: str,
 ) -> None:
-    """One element per key. The hot loop: odd characters are looked for in the whole page, and dates are cached."""
-    is_odd = _ODD_IN_URL.search if parameters.encodes_url else find_special
-    encode = encoder(parameters) if is_odd("".join([entry[0] for entry in page.objects])) else None
+    """Append one element for each key.
+
+    This loop is hot, so one search covers the whole page for characters that need encoding, and
+    formatted dates are cached.
+    """
+    needs_encoding = _NEEDS_URL_ENCODING.search if parameters.encodes_url else find_special
+    encode = (
+        encoder(parameters)
+        if needs_encoding("".join([entry[0] for entry in page.objects]))
+        else None
+    )
     tail = f"</Size>{owner}<StorageClass>"
     previous: ChecksumAlgorithm | None = None
     previous_composite = False
@@ -202,21 +218,25 @@ def _append_objects(
         key, size_bytes, etag, modified_ms, algorithm, composite, _, _, _, _, _, label = entry
         if encode is not None:
             key = encode(key)
-        # hashing an Enum member costs more than the rest of the line
+        # Reuse the last lookup: hashing an enum member costs more than the rest of the entry.
         if algorithm is not previous or composite is not previous_composite:
             previous, previous_composite = algorithm, composite
             between = f"&quot;</ETag>{_CHECKSUM[algorithm, composite]}<Size>"
         append(
-            f"<Contents><Key>{key}</Key><LastModified>{format_iso(modified_ms // 1000)}</LastModified>"
+            f"<Contents><Key>{key}</Key>"
+            f"<LastModified>{format_iso(modified_ms // 1000)}</LastModified>"
             f"<ETag>&quot;{etag}"
             f"{between}{size_bytes}{tail}{label}</StorageClass></Contents>"
         )
 
 
-def _name_others(
+def _set_other_owners(
     parts: list[str], entries: Sequence[ListedObject], owner: str, others: Others
 ) -> None:
-    """Put in whose the last ``parts`` are, one for each of ``entries``; few buckets need it, so it is no part of the loops."""
+    """Correct the owner in the last ``parts``, which correspond to ``entries``.
+
+    Few buckets have several owners, so this pass is kept out of the hot loops.
+    """
     for at, entry in enumerate(entries, len(parts) - len(entries)):
         if entry.owner in others:
             parts[at] = parts[at].replace(owner, render_owner(others[entry.owner]))

@@ -1,7 +1,4 @@
-"""Documents of multipart uploads. Pure.
-
-Source: s3.md 6.6, 6.7, 7 (S3 API: CompleteMultipartUpload, ListParts, ListMultipartUploads and their kin).
-"""
+"""The request and response documents of multipart uploads. Pure."""
 
 from __future__ import annotations
 
@@ -35,9 +32,12 @@ if TYPE_CHECKING:
 _ELEMENT_PREFIX: Final = "Checksum"
 
 
-# --- requests ---------------------------------------------------------------------------------------
+# --- requests -------------------------------------------------------------------------------------
 def parse_complete(data: bytes) -> tuple[ListedPart, ...]:
-    """The parts of a CompleteMultipartUpload. Raises: MalformedXML, InvalidRequest."""
+    """Return the parts that a CompleteMultipartUpload lists.
+
+    Raises: MalformedXML, InvalidRequest.
+    """
     top = parse_document(data, "CompleteMultipartUpload")
     if len(top) > PARTS_MAX:
         raise malformed(top, f"has more than {PARTS_MAX} <Part> elements")
@@ -59,9 +59,9 @@ def _parse_part(node: XmlNode) -> ListedPart:
     return ListedPart(number=int(found["PartNumber"]), etag=etag, checksum=checksum)
 
 
-# --- answers ----------------------------------------------------------------------------------------
+# --- responses ------------------------------------------------------------------------------------
 def render_initiate(bucket: str, key: str, upload: UploadId) -> bytes:
-    """InitiateMultipartUploadResult."""
+    """Render an ``InitiateMultipartUploadResult``."""
     return document(
         "InitiateMultipartUploadResult",
         element("Bucket", bucket),
@@ -71,7 +71,7 @@ def render_initiate(bucket: str, key: str, upload: UploadId) -> bytes:
 
 
 def render_copy_part(stored: Stored) -> bytes:
-    """CopyPartResult."""
+    """Render a ``CopyPartResult``."""
     return document(
         "CopyPartResult",
         element("LastModified", format_iso(stored.modified_ms // 1000)),
@@ -81,7 +81,7 @@ def render_copy_part(stored: Stored) -> bytes:
 
 
 def render_complete(bucket: str, key: str, location: str, stored: Stored) -> bytes:
-    """CompleteMultipartUploadResult."""
+    """Render a ``CompleteMultipartUploadResult``."""
     parts = int(stored.etag.rpartition("-")[2]) if stored.composite else 0
     return document(
         "CompleteMultipartUploadResult",
@@ -105,7 +105,11 @@ def render_list_parts(
     owner_id: str,
     others: Mapping[AccountId, str],
 ) -> bytes:
-    """ListPartsResult. ``parts``: one more than asked for, if there are more. ``others``: as ``render_list_uploads``."""
+    """Render a ``ListPartsResult``.
+
+    ``parts`` has one extra entry if the page is truncated. ``others`` is as in
+    ``render_list_uploads``.
+    """
     shown = parts[: operation.max_parts]
     truncated = len(parts) > len(shown) and bool(shown)
     last = shown[-1].number if shown else 0
@@ -113,9 +117,10 @@ def render_list_parts(
         element("Bucket", operation.bucket),
         element("Key", operation.key),
         element("UploadId", operation.upload.hex()),
-        _people(upload, owner_id, others),
+        _render_ownership(upload, owner_id, others),
         element("PartNumberMarker", str(operation.after)),
-        element("NextPartNumberMarker", str(last)),  # always, other than elsewhere (seen)
+        # Unlike in the listings of keys, AWS sends this marker on the last page too.
+        element("NextPartNumberMarker", str(last)),
         element("MaxParts", str(operation.max_parts)),
         f"<IsTruncated>{'true' if truncated else 'false'}</IsTruncated>",
         *_algorithm_elements(upload),
@@ -140,7 +145,10 @@ def render_list_uploads(
     owner_id: str,
     others: Mapping[AccountId, str],
 ) -> bytes:
-    """ListMultipartUploadsResult. ``others``: canonical ids of those who began an upload and do not own the bucket."""
+    """Render a ``ListMultipartUploadsResult``.
+
+    ``others`` holds the canonical ids of the initiators who do not own the bucket.
+    """
     encode = encoder(operation.list)
     marker = operation.upload_marker
     elements = [
@@ -148,7 +156,8 @@ def render_list_uploads(
         encoded("KeyMarker", operation.key_marker, encode),
         element("UploadIdMarker", "" if marker is None else marker.hex()),
     ]
-    if page.last_key:  # also on the last page, other than elsewhere (seen)
+    # Unlike in the listings of keys, AWS sends these markers on the last page too.
+    if page.last_key:
         elements.append(encoded("NextKeyMarker", page.last_key, encode))
         if page.last_upload is not None:
             elements.append(element("NextUploadIdMarker", page.last_upload.hex()))
@@ -156,7 +165,7 @@ def render_list_uploads(
     elements += page_head("MaxUploads", operation.list, encode, truncated=page.truncated)
     elements += [
         f"<Upload><Key>{encode(upload.key)}</Key><UploadId>{upload.upload.hex()}</UploadId>"
-        f"{_people(upload, owner_id, others)}"
+        f"{_render_ownership(upload, owner_id, others)}"
         f"<Initiated>{format_iso(upload.initiated_ms // 1000)}</Initiated>"
         f"{''.join(_algorithm_elements(upload))}</Upload>"
         for upload in page.uploads
@@ -168,8 +177,8 @@ def render_list_uploads(
     return document("ListMultipartUploadsResult", *elements)
 
 
-def _people(upload: UploadRecord, owner_id: str, others: Mapping[AccountId, str]) -> str:
-    """Who began an upload, and who will own the object; with what it is stored as."""
+def _render_ownership(upload: UploadRecord, owner_id: str, others: Mapping[AccountId, str]) -> str:
+    """Render the initiator of an upload, and the owner and storage class of its future object."""
     initiator_id = others.get(upload.initiator, owner_id)
     owner = render_owner(initiator_id if upload.acl else owner_id)
     storage_class = element("StorageClass", upload.headers.storage_class)
@@ -190,4 +199,4 @@ def _checksum_element(checksum: Checksum) -> str:
     return element(f"{_ELEMENT_PREFIX}{checksum.algorithm.name}", text)
 
 
-assert LIST_KEYS_MAX <= PARTS_MAX  # a page of parts is a part of them
+assert LIST_KEYS_MAX <= PARTS_MAX  # LIST_KEYS_MAX is also the page size of ListParts

@@ -1,7 +1,7 @@
-"""Object lock as clients write and read it: the bucket's configuration, retention, legal hold, headers. Pure.
+"""The headers and documents of object lock: configuration, retention and legal hold. Pure.
 
-Source: s3.md 1.3, 11 (S3 API: PutObjectLockConfiguration, PutObjectRetention, PutObjectLegalHold). What binds whom stands in
-``sos.catalog.schema.object_lock``.
+The formats are those of PutObjectLockConfiguration, PutObjectRetention and PutObjectLegalHold in
+the S3 API. ``sos.catalog.schema.object_lock`` decides what a lock forbids.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ UNTIL_HEADER: Final = "x-amz-object-lock-retain-until-date"
 HOLD_HEADER: Final = "x-amz-object-lock-legal-hold"
 LOCK_HEADERS: Final = frozenset({MODE_HEADER, UNTIL_HEADER, HOLD_HEADER})
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"
-ENABLED_HEADER: Final = "x-amz-bucket-object-lock-enabled"  # of CreateBucket
+ENABLED_HEADER: Final = "x-amz-bucket-object-lock-enabled"  # sent with CreateBucket
 _HOLDS: Final = {"ON": True, "OFF": False}
 _DAYS_MAX: Final = 36_500
 _YEARS_MAX: Final = 100
 
 
-# --- headers ------------------------------------------------------------------------------------------
+# --- headers --------------------------------------------------------------------------------------
 def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLock | None:
-    """What a new version is to be locked by; None: nothing was said. Raises: InvalidArgument."""
+    """Return the lock requested for a new version, or None. Raises: InvalidArgument."""
     mode, until = headers.get(MODE_HEADER), headers.get(UNTIL_HEADER)
     hold = headers.get(HOLD_HEADER)
     if mode is None and until is None and hold is None:
@@ -64,12 +64,12 @@ def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLock | None:
 
 
 def parse_bypass(headers: Mapping[str, str]) -> bool:
-    """Whether a retention of GOVERNANCE is to be lifted."""
+    """Return whether the request asks to bypass a retention in governance mode."""
     return headers.get(BYPASS_HEADER, "").strip().lower() == "true"
 
 
 def lock_headers(lock: ObjectLock) -> list[tuple[str, str]]:
-    """Of an answer about the version."""
+    """Return the response headers that describe a version's lock."""
     headers = []
     if lock.mode is not None:
         headers = [(MODE_HEADER, lock.mode.name), (UNTIL_HEADER, format_iso_ms(lock.until_ms))]
@@ -78,9 +78,12 @@ def lock_headers(lock: ObjectLock) -> list[tuple[str, str]]:
     return headers
 
 
-# --- documents ----------------------------------------------------------------------------------------
+# --- documents ------------------------------------------------------------------------------------
 def parse_lock_configuration(data: bytes) -> DefaultRetention | None:
-    """The default retention of an ``ObjectLockConfiguration``; None: there is none. Raises: MalformedXML, InvalidArgument."""
+    """Return the default retention in an ``ObjectLockConfiguration``, or None if it has none.
+
+    Raises: MalformedXML, InvalidArgument.
+    """
     rule = child_named(parse_document(data, "ObjectLockConfiguration"), "Rule")
     if rule is None:
         return None
@@ -93,7 +96,7 @@ def parse_lock_configuration(data: bytes) -> DefaultRetention | None:
 
 
 def _period(fields: Mapping[str, str], name: str, most: int) -> int:
-    """Raises: InvalidArgument."""
+    """Return the days or years in the field ``name``, or 0. Raises: InvalidArgument."""
     text = fields.get(name)
     if text is None:
         return 0
@@ -111,7 +114,7 @@ def _period(fields: Mapping[str, str], name: str, most: int) -> int:
 
 
 def render_lock_configuration(retention: DefaultRetention | None) -> bytes:
-    """``ObjectLockConfiguration``."""
+    """Render an ``ObjectLockConfiguration``."""
     rule = ""
     if retention is not None:
         name, period = ("Days", retention.days) if retention.days else ("Years", retention.years)
@@ -121,7 +124,10 @@ def render_lock_configuration(retention: DefaultRetention | None) -> bytes:
 
 
 def parse_retention(data: bytes) -> tuple[LockMode | None, int]:
-    """Mode and end in ms of a ``Retention``; an empty one lifts it. Raises: MalformedXML."""
+    """Return the mode of a ``Retention`` and its end in milliseconds. Raises: MalformedXML.
+
+    An empty document removes the retention, and gives ``(None, 0)``.
+    """
     top = parse_document(data, "Retention")
     fields = child_texts(top)
     if not fields:
@@ -133,17 +139,17 @@ def parse_retention(data: bytes) -> tuple[LockMode | None, int]:
 
 
 def render_retention(lock: ObjectLock) -> bytes:
-    """``Retention``."""
+    """Render a ``Retention``."""
     assert lock.mode is not None, "without a retention it is a 404"
     until = element("RetainUntilDate", format_iso_ms(lock.until_ms))
     return document("Retention", element("Mode", lock.mode.name), until)
 
 
 def parse_legal_hold(data: bytes) -> bool:
-    """The status of a ``LegalHold``. Raises: MalformedXML."""
+    """Return whether a ``LegalHold`` is on. Raises: MalformedXML."""
     return _HOLDS[child_texts(parse_document(data, "LegalHold"))["Status"]]
 
 
 def render_legal_hold(lock: ObjectLock) -> bytes:
-    """``LegalHold``."""
+    """Render a ``LegalHold``."""
     return document("LegalHold", element("Status", "ON" if lock.legal_hold else "OFF"))

@@ -1,6 +1,7 @@
-"""The truth about configurations that do not exist: what GET on a sub-resource answers. Pure.
+"""Answers requests for bucket configurations that SOS lacks, such as ``?website``. Pure.
 
-Source: s3.md 1.4. The caller has found the bucket first.
+Each answer is the one that AWS gives when the configuration is unset. The caller must first check
+that the bucket exists.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ _NOT_FOUND: Final[dict[str, type[S3Error]]] = {
 }
 
 
-# What a bucket without any configuration is set to, as a PUT may say it: root, and the fields below it.
-_IN_FORCE: Final[dict[str, tuple[str, dict[str, str]]]] = {
+# The root element and the fields of a PUT document that states the default.
+_DEFAULTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "accelerate": ("AccelerateConfiguration", {"Status": "Suspended"}),
     "logging": ("BucketLoggingStatus", {}),
     "notification": ("NotificationConfiguration", {}),
@@ -45,16 +46,16 @@ _IN_FORCE: Final[dict[str, tuple[str, dict[str, str]]]] = {
 
 
 def is_in_force(selector: str, data: bytes) -> bool:
-    """Whether the document of a PUT asks for nothing but what holds anyway.
+    """Return whether the document of a PUT only states the default.
 
     Raises: MalformedXML, NotImplemented.
     """
-    root, fields = _IN_FORCE[selector]
+    root, fields = _DEFAULTS[selector]
     return child_texts(parse_document(data, root)) == fields
 
 
 def render_subresource(operation: GetSubresource) -> bytes:
-    """The document of a 200. Raises: the 404 of the configuration."""
+    """Render the unset configuration. Raises: the configuration's 404, where AWS has one."""
     selector = operation.selector
     if selector in _EMPTY_ROOTS:
         return document(_EMPTY_ROOTS[selector])

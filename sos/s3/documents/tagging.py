@@ -1,6 +1,6 @@
-"""Tags of objects and buckets: the header, the document, what a tag may be. Pure.
+"""Parses, validates and renders the tags of objects and buckets. Pure.
 
-Source: s3.md 1.2, 11 (S3 API: PutObjectTagging; UG: object-tagging).
+The rules are those of the S3 User Guide, object tagging.
 """
 
 from __future__ import annotations
@@ -26,48 +26,52 @@ _RESERVED: Final = "aws:"
 
 
 def parse_tags(headers: Mapping[str, str]) -> Tags:
-    """The tags that a request brings. Raises: as ``parse_tagging_header``."""
+    """Return the tags in the request headers. Raises: as ``parse_tagging_header``."""
     text = headers.get(TAGGING_HEADER)
     return parse_tagging_header(text) if text else ()
 
 
 def parse_tagging_header(text: str) -> Tags:
-    """``x-amz-tagging``, in the form of a query. Raises: InvalidArgument, InvalidTag, BadRequest."""
+    """Parse ``x-amz-tagging``, which has the form of a query string.
+
+    Raises: InvalidArgument, InvalidTag, BadRequest.
+    """
     tags: dict[str, str] = {}
     for pair in filter(None, text.split("&")):
         name, _, value = pair.replace("+", " ").partition("=")
         try:
             key = percent_decode(name)
             if not key or key in tags:
-                raise _unreadable(text)
+                raise _invalid_header(text)
             tags[key] = percent_decode(value)
         except InvalidURI as error:
-            raise _unreadable(text) from error
+            raise _invalid_header(text) from error
     return check_tags(tags.items(), OBJECT_TAGS_MAX)
 
 
-def _unreadable(text: str) -> InvalidArgument:
+def _invalid_header(text: str) -> InvalidArgument:
     return InvalidArgument(
         "x-amz-tagging",
         text,
-        message="The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters"
+        message="The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query"
+        " parameters"
         " without tag name duplicates.",
     )
 
 
 def parse_tagging(data: bytes, count_max: int) -> Tags:
-    """The tags of a ``Tagging`` document. Raises: MalformedXML, InvalidTag, BadRequest."""
+    """Parse a ``Tagging`` document. Raises: MalformedXML, InvalidTag, BadRequest."""
     (tag_set,) = parse_document(data, "Tagging")
     return parse_tag_nodes(tag_set, count_max)
 
 
 def parse_tag_nodes(nodes: Iterable[XmlNode], count_max: int) -> Tags:
-    """The tags of ``Tag`` elements that passed the schema. Raises: InvalidTag, BadRequest."""
+    """Parse ``Tag`` elements that passed the schema. Raises: InvalidTag, BadRequest."""
     return check_tags([(tag["Key"], tag["Value"]) for tag in map(child_texts, nodes)], count_max)
 
 
 def check_tags(tags: Iterable[tuple[str, str]], count_max: int) -> Tags:
-    """Checked one by one, then counted (seen). Raises: InvalidTag, BadRequest."""
+    """Validate each tag and then their number, as AWS does. Raises: InvalidTag, BadRequest."""
     found: dict[str, str] = {}
     for key, value in tags:
         if not key or _units(key) > _KEY_UNITS_MAX or not _is_text(key):
@@ -86,7 +90,7 @@ def check_tags(tags: Iterable[tuple[str, str]], count_max: int) -> Tags:
 
 
 def _units(text: str) -> int:
-    """Characters as UTF-16 counts them."""
+    """Return the length in UTF-16 code units."""
     return len(text) + sum(character > "\uffff" for character in text)
 
 
@@ -98,16 +102,16 @@ def _is_text(text: str) -> bool:
 
 
 def render_tagging(tags: Tags) -> bytes:
-    """``Tagging``; an empty set for an object without tags."""
+    """Render a ``Tagging`` document. An object without tags gets an empty tag set."""
     rows = [f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>" for key, value in tags]
     return document("Tagging", f"<TagSet>{''.join(rows)}</TagSet>")
 
 
 def pack_tags(tags: Tags) -> bytes:
-    """Tags of a bucket as its setting keeps them."""
+    """Encode a bucket's tags for the catalog."""
     return pack(tags)
 
 
 def unpack_tags(data: bytes) -> Tags:
-    """Tags from ``pack_tags``."""
+    """Decode the result of ``pack_tags``."""
     return tuple((key, value) for key, value in unpack(data))

@@ -1,7 +1,4 @@
-"""How the body of a request is to be read: length, framing, digests, caps. Pure.
-
-Source: s3.md 2.6 (body length), 3.2, 11.
-"""
+"""Decides how to read a request body: its length, framing, digests and size limit. Pure."""
 
 from __future__ import annotations
 
@@ -39,12 +36,15 @@ class BodyPlan(NamedTuple):
 
 
 def has_body(headers: Mapping[str, str]) -> bool:
-    """Whether a body was announced; no length at all means none."""
+    """Return whether the request announces a body. A request without a length has none."""
     return "transfer-encoding" in headers or headers.get("content-length", "0") != "0"
 
 
 def plan_object(headers: Mapping[str, str], payload: Payload, settings: S3Settings) -> BodyPlan:
-    """How to read the body of a PutObject (s3.md 2.6). Raises: MissingContentLength, NotImplemented, EntityTooLarge."""
+    """Plan the reading of an object or a part.
+
+    Raises: MissingContentLength, NotImplemented, EntityTooLarge.
+    """
     if payload.is_chunked:
         size_bytes: int | None = _parse_length(headers.get("x-amz-decoded-content-length", ""))
         if settings.minio_compat:
@@ -65,7 +65,10 @@ def plan_object(headers: Mapping[str, str], payload: Payload, settings: S3Settin
 def plan_document(
     headers: Mapping[str, str], payload: Payload, settings: S3Settings, bytes_max: int
 ) -> BodyPlan:
-    """How to read a request document. Raises: MissingContentLength, NotImplemented, MaxMessageLengthExceeded."""
+    """Plan the reading of a request document.
+
+    Raises: MissingContentLength, NotImplemented, MaxMessageLengthExceeded.
+    """
     size_bytes = _plain_length(headers, settings)
     if size_bytes is not None and size_bytes > bytes_max:
         raise MaxMessageLengthExceeded()

@@ -82,7 +82,7 @@ SELECTORS: Final = (
 
 _OBJECT_ROUTES: Final = ROUTES[Resource.OBJECT]
 # Any other selector on an object's path addresses the bucket, as it does on AWS. ``uploads``
-# addresses the object only with POST.
+# addresses the object only with POST. The set includes "", which stands for no selector.
 _OBJECT_SELECTORS: Final = (REFUSED_ON_OBJECTS | {name for _, name in _OBJECT_ROUTES}) - {"uploads"}
 
 _SELECTOR_METHODS: Final = ("GET", "PUT", "POST", "DELETE")

@@ -1,4 +1,8 @@
-"""Headers that ask for what we do not do: refused by name, never dropped (s3.md 1.5). Pure."""
+"""Refuses headers that ask for a feature which SOS lacks. Pure.
+
+Ignoring a condition, a lock, an ACL or an encryption header could lose or expose data, so each gets
+a 501 that names it.
+"""
 
 from __future__ import annotations
 
@@ -24,17 +28,17 @@ _REFUSED_PREFIXES: Final = (
     "x-amz-object-if-",
     "x-amz-rename-",
 )
-# MinIO's extensions are refused, except these two on the bucket operation that each belongs to.
-# The answer without them is still true: a bucket that has objects is a 409 BucketNotEmpty.
+# MinIO's extensions are refused, except these two, each on its own bucket operation. SOS ignores
+# them, and its answer stays correct: deleting a bucket that has objects is a 409 BucketNotEmpty.
 FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
 FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
 _AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
 
 
 def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool:
-    """501 for every header that asks for what we do not do. ``later``: those that are parsed later.
+    """Refuse unsupported headers, and return whether the request has an ``If-*`` header.
 
-    Returns: whether there is an ``If-*`` among these.
+    ``accepted`` lists the headers that the operation's parser handles. Raises: NotImplemented.
     """
     is_conditional = False
     if PLAIN_NAMES.issuperset(headers):

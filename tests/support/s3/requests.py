@@ -1,4 +1,4 @@
-"""Builders of requests for the tests of ``sos.s3``; signing is botocore's, independent of ours."""
+"""Builds requests for the tests of ``sos.s3``. botocore signs them, independently of SOS."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ EMPTY_SHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855
 def make_head(
     method: str, target: str | bytes, headers: Mapping[str, str] | None = None
 ) -> RequestHead:
-    """A head with a ``Host``."""
+    """Build a request head that has a ``Host`` header."""
     pairs = [(b"host", HOST.encode())]
     pairs += [(name.encode(), value.encode()) for name, value in (headers or {}).items()]
     return sent_head(method, target, pairs)
@@ -41,7 +41,7 @@ def make_head(
 def sent_head(
     method: str, target: str | bytes, pairs: Sequence[tuple[bytes, bytes]]
 ) -> RequestHead:
-    """The head of a request with exactly these headers, also of framing that HTTP would have refused before.
+    """Build a head with exactly these headers, even framing headers that the parser would refuse.
 
     Raises: WireError, S3Error.
     """
@@ -61,7 +61,7 @@ def find_target(
     headers: Mapping[str, str] | None = None,
     settings: S3Settings = SETTINGS,
 ) -> Target:
-    """Steps 1 and 2."""
+    """Parse and route a request."""
     return parse_target(make_head(method, target, headers), settings)
 
 
@@ -74,21 +74,21 @@ def find_operation(
     payload: Payload = UNSIGNED,
     presigned: bool = False,
 ) -> Operation:
-    """Steps 1, 2 and 4."""
+    """Route a request and parse its operation, without authenticating it."""
     head = make_head(method, target, headers)
     found = parse_target(head, settings)
     return parse_operation(found, head, payload, settings, presigned=presigned)
 
 
 def refusal(call: Any, *arguments: Any, **named: Any) -> S3Error:
-    """The error that a call answers with."""
+    """Return the S3 error that the call raises."""
     with pytest.raises(S3Error) as caught:
         call(*arguments, **named)
     return caught.value
 
 
 def now_ms() -> int:
-    """botocore signs with the machine's clock, so the tests judge by it."""
+    """Return the machine's time, which botocore uses for signing."""
     return int(datetime.now(UTC).timestamp() * 1000)
 
 
@@ -103,7 +103,7 @@ def sign(
     region: str = REGION,
     secret: str = SECRET_KEY,
 ) -> RequestHead:
-    """A request signed by botocore, in headers, or presigned where ``expires`` is given."""
+    """Sign a request with botocore: in the headers, or in the URL if ``expires`` is given."""
     request = AWSRequest(method=method, url=url, headers=dict(headers or {}), data=body)
     if payload is not None:
         request.headers["X-Amz-Content-SHA256"] = payload
@@ -120,7 +120,7 @@ def sign(
 
 
 def head_of(request: AWSRequest) -> RequestHead:
-    """The head as it goes over the wire."""
+    """Return the head that botocore would send."""
     parts = urlsplit(request.url)
     target = parts.path + (f"?{parts.query}" if parts.query else "")
     pairs = [(b"host", parts.netloc.encode())]

@@ -1,4 +1,4 @@
-"""One request of every kind that the S3 port answers, and every way to say who sends it."""
+"""One request for each operation label, and a sender for each form of authentication."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ _FORM = "multipart/form-data; boundary=x"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """A request, and what its owner is answered whenever it is sent again. ``reads``: it changes nothing."""
+    """A repeatable request, with the status and code that the bucket owner gets.
+
+    ``reads`` is true if the request changes nothing.
+    """
 
     method: str
     path: str
@@ -74,16 +77,34 @@ ROUTES: dict[str, Route] = {
     "GetBucketSetting": _bucket("GET", 404, "NoSuchBucketPolicy", query=_of("policy"), reads=True),
     "PutBucketSetting": _bucket("PUT", 400, "MalformedPolicy", query=_of("policy"), body=b"{}"),
     "DeleteBucketSetting": _bucket("DELETE", 204, query=_of("policy")),
-    "GetBucketPolicyStatus": _bucket("GET", 404, "NoSuchBucketPolicy", query=_of("policyStatus"), reads=True),
+    "GetBucketPolicyStatus": _bucket(
+        "GET", 404, "NoSuchBucketPolicy", query=_of("policyStatus"), reads=True
+    ),
     "GetBucketAcl": _bucket("GET", 200, query=_of("acl"), reads=True),
     "PutBucketAcl": _bucket("PUT", 200, query=_of("acl"), headers=(("x-amz-acl", "private"),)),
     "GetBucketVersioning": _bucket("GET", 200, query=_of("versioning"), reads=True),
-    "PutBucketVersioning": _bucket("PUT", 400, "MalformedXML", query=_of("versioning"), body=b"<x/>"),
+    "PutBucketVersioning": _bucket(
+        "PUT", 400, "MalformedXML", query=_of("versioning"), body=b"<x/>"
+    ),
     "ListMultipartUploads": _bucket("GET", 200, query=_of("uploads"), reads=True),
-    "DeleteObjects": _bucket("POST", 200, query=_of("delete"), headers=(("x-amz-checksum-crc32", crc32_base64(_DELETE)),), body=_DELETE),
+    "DeleteObjects": _bucket(
+        "POST",
+        200,
+        query=_of("delete"),
+        headers=(("x-amz-checksum-crc32", crc32_base64(_DELETE)),),
+        body=_DELETE,
+    ),
     "PostObject": _bucket("POST", 204, headers=(("content-type", _FORM),)),
-    "Preflight": _object("OPTIONS", 403, "AccessForbidden", headers=(("origin", "http://a"), ("access-control-request-method", "GET")), reads=True),
-    "GetSubresource": _bucket("GET", 404, "NoSuchWebsiteConfiguration", query=_of("website"), reads=True),
+    "Preflight": _object(
+        "OPTIONS",
+        403,
+        "AccessForbidden",
+        headers=(("origin", "http://a"), ("access-control-request-method", "GET")),
+        reads=True,
+    ),
+    "GetSubresource": _bucket(
+        "GET", 404, "NoSuchWebsiteConfiguration", query=_of("website"), reads=True
+    ),
     "PutSubresource": _bucket("PUT", 200, query=_of("logging"), body=b"<BucketLoggingStatus/>"),
     "DeleteSubresource": _bucket("DELETE", 204, query=_of("website")),
     "Unsupported": _object("GET", 501, "NotImplemented", query=_of("torrent"), reads=True),
@@ -94,26 +115,34 @@ ROUTES: dict[str, Route] = {
     "GetObjectTagging": _object("GET", 200, query=_of("tagging"), reads=True),
     "PutObjectTagging": _object("PUT", 200, query=_of("tagging"), body=_TAGS),
     "DeleteObjectTagging": _object("DELETE", 204, query=_of("tagging")),
-    "GetObjectAttributes": _object("GET", 200, query=_of("attributes"), headers=(("x-amz-object-attributes", "ETag"),), reads=True),
+    "GetObjectAttributes": _object(
+        "GET",
+        200,
+        query=_of("attributes"),
+        headers=(("x-amz-object-attributes", "ETag"),),
+        reads=True,
+    ),
     "GetObjectAcl": _object("GET", 200, query=_of("acl"), reads=True),
     "PutObjectAcl": _object("PUT", 200, query=_of("acl"), headers=(("x-amz-acl", "private"),)),
     "GetObjectLock": _object("GET", 400, "InvalidRequest", query=_of("retention"), reads=True),
     "PutObjectLock": _object("PUT", 400, "MalformedXML", query=_of("legal-hold"), body=b"<x/>"),
     "CreateMultipartUpload": _object("POST", 200, query=_of("uploads")),
-    "UploadPart": _object("PUT", 404, "NoSuchUpload", query=(("partNumber", "1"), _UPLOAD), body=b"new"),
+    "UploadPart": _object(
+        "PUT", 404, "NoSuchUpload", query=(("partNumber", "1"), _UPLOAD), body=b"new"
+    ),
     "ListParts": _object("GET", 404, "NoSuchUpload", query=(_UPLOAD,), reads=True),
     "CompleteMultipartUpload": _object("POST", 400, "MalformedXML", query=(_UPLOAD,), body=b"<x/>"),
     "AbortMultipartUpload": _object("DELETE", 404, "NoSuchUpload", query=(_UPLOAD,)),
-}  # fmt: skip
-UPLOADS = frozenset({"PutObject", "UploadPart"})  # which take bodies in chunks
+}
+UPLOADS = frozenset({"PutObject", "UploadPart"})  # these accept aws-chunked bodies
 
 
-# --- who sends it ---------------------------------------------------------------------------------
+# --- forms of authentication ----------------------------------------------------------------------
 Send = Callable[[RawClient, Route, Credentials], RawResponse]
 
 
 def plain(client: RawClient, route: Route, target: str = "", *headers: str) -> RawResponse:
-    """The request as it is, with these header lines more."""
+    """Send the request unsigned, with these additional header lines."""
     own = [f"{name}: {value}" for name, value in route.headers]
     if route.method in ("PUT", "POST"):
         own.append(f"Content-Length: {len(route.body)}")
@@ -146,7 +175,7 @@ def _presigned(client: RawClient, route: Route, credentials: Credentials) -> Raw
 
 
 def _twice(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
-    """In the header and in the query, each valid by itself."""
+    """Send one valid signature in the header and another in the query."""
     signer = Signer(credentials)
     target = signer.presign(
         route.method, client.authority, route.path, query=route.query, headers=dict(route.headers)
@@ -167,7 +196,7 @@ def _signature_v2(route: Route, credentials: Credentials, date: str) -> str:
 def signed_v2(
     client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
 ) -> RawResponse:
-    """Signature Version 2 in the header."""
+    """Sign with Signature Version 2 in the header."""
     date = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(time.time() - ago_s))
     value = f"AWS {credentials.access_key}:{_signature_v2(route, credentials, date)}"
     return plain(client, route, "", f"Date: {date}", f"Authorization: {value}")
@@ -176,7 +205,7 @@ def signed_v2(
 def presigned_v2(
     client: RawClient, route: Route, credentials: Credentials, ago_s: float = 0.0
 ) -> RawResponse:
-    """Signature Version 2 in a URL that was valid for five minutes ``ago_s`` ago."""
+    """Presign with Signature Version 2, ``ago_s`` seconds ago and valid for five minutes."""
     expires = str(int(time.time() - ago_s) + 300)
     pairs = (
         ("AWSAccessKeyId", credentials.access_key),
@@ -204,7 +233,7 @@ def _policy(fields: dict[str, str]) -> str:
 
 
 def _form(client: RawClient, route: Route, credentials: Credentials) -> RawResponse:
-    """A browser's form with a signed policy, sent wherever the route leads."""
+    """Send a browser form with a signed policy to the route."""
     signer = Signer(credentials)
     stamp = signer.stamp()
     fields = {

@@ -1,4 +1,4 @@
-"""The table of S3 errors (s3.md 9)."""
+"""Tests the S3 error classes and the mapping of internal errors to them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from sos.s3 import errors
 from sos.s3.error_map import Subject, s3_error_for, unavailable_error
 from sos.s3.errors import NoSuchKey, S3Error
 
-STATUS: dict[str, int] = {  # section 9, and the codes of 1.4
+STATUS: dict[str, int] = {  # the status of each error code
     "AccessDenied": 403,
     "AccessControlListNotSupported": 400,
     "AccessForbidden": 403,
@@ -93,13 +93,13 @@ CLASSES: list[type[S3Error]] = [
 
 
 def test_codes_and_statuses() -> None:
-    """Status and code are contract."""
+    """Clients rely on the status and the code."""
     assert {found.code: found.status for found in CLASSES} == STATUS
 
 
 @pytest.mark.parametrize("kind", CLASSES, ids=lambda kind: kind.__name__)
 def test_fields_keep_their_order(kind: type[S3Error]) -> None:
-    """Fields come in the order given in section 9, missing ones at the end are left out."""
+    """Fields keep their declared order, and trailing fields without a value are omitted."""
     names = kind.field_names
     values = [str(number) for number in range(len(names))]
     assert kind(*values).fields == tuple(zip(names, values, strict=True))
@@ -108,7 +108,7 @@ def test_fields_keep_their_order(kind: type[S3Error]) -> None:
 
 
 def test_503_says_when_to_retry() -> None:
-    """1.0: certainly not applied -> 503 with ``Retry-After: 1``."""
+    """A request that was certainly not applied gets a 503 with ``Retry-After: 1``."""
     for kind in CLASSES:
         assert (("Retry-After", "1") in kind().headers) == (kind.status == 503)
 
@@ -123,16 +123,19 @@ def test_503_says_when_to_retry() -> None:
         (Unavailable("blob 00 of n2"), "cannot be served now"),
     ],
 )
-def test_503_tells_the_truth(error: Unavailable, told: str) -> None:
-    """s3.md 9: the code is SlowDown, but only who sends too much is told to send less; nothing of the inside shows."""
+def test_503_message_matches_its_cause(error: Unavailable, told: str) -> None:
+    """The code is always SlowDown, but only an overload message asks the client to slow down.
+
+    No message reveals internal details.
+    """
     answer = unavailable_error(error)
     assert (answer.code, answer.status) == ("SlowDown", 503)
     assert told in answer.message
     assert "n2" not in answer.message
 
 
-def test_what_the_oldest_member_does_not_know_is_not_implemented() -> None:
-    """During an upgrade a new operation is refused for certain, and says what it waits for."""
+def test_feature_unknown_to_the_oldest_member_is_not_implemented() -> None:
+    """During an upgrade, a new operation is definitely refused, with the reason."""
     answer = unavailable_error(NotYet("this needs every node at version 9"))
     assert (answer.code, answer.status) == ("NotImplemented", 501)
     assert "every node at version 9" in answer.message
@@ -187,14 +190,14 @@ REJECTED: dict[Rejection, str] = {
 
 
 @pytest.mark.parametrize("rejection", list(Rejection), ids=lambda rejection: rejection.name)
-def test_every_rejection_has_an_answer(rejection: Rejection) -> None:
-    """House style 6: the table from rejections to errors is exhaustive."""
+def test_every_rejection_maps_to_an_error(rejection: Rejection) -> None:
+    """The mapping from rejections to errors is exhaustive."""
     subject = Subject(bucket="b", key="k", source_bucket="sb", source_key="sk", access_key="a")
     assert s3_error_for(rejection, subject).code == REJECTED[rejection]
 
 
 def test_rejections_name_their_subject() -> None:
-    """Fields tell which bucket, key or condition it was."""
+    """The fields name the bucket, the key or the condition."""
     subject = Subject(
         bucket="b", key="k", source_bucket="sb", source_key="sk", source_condition="x-if"
     )
@@ -216,5 +219,5 @@ def test_rejections_name_their_subject() -> None:
 
 
 def test_messages_are_the_exceptions_text() -> None:
-    """Logs name the code; a message can be given for one case."""
+    """The exception's text has the code for the log, and a caller can override the message."""
     assert str(NoSuchKey("k", message="gone")) == "NoSuchKey: gone"

@@ -91,13 +91,15 @@ def _is_composite(algorithm: ChecksumAlgorithm | None, kind: str | None) -> bool
     if algorithm is None:
         if kind is not None:
             raise InvalidRequest(
-                message="The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header."
+                message="The x-amz-checksum-type header can only be used with the"
+                " x-amz-checksum-algorithm header."
             )
         return False
     composite = kind.upper() == COMPOSITE if kind else algorithm in _COMPOSITE_ALGORITHMS
     if algorithm not in (_COMPOSITE_ALGORITHMS if composite else _FULL_ALGORITHMS):
         raise InvalidRequest(
-            message=f"The {COMPOSITE if composite else FULL_OBJECT} checksum type cannot be used with the"
+            message=f"The {COMPOSITE if composite else FULL_OBJECT} checksum type cannot be used"
+            " with the"
             f" {algorithm.name.lower()} checksum algorithm."
         )
     return composite
@@ -227,7 +229,8 @@ def _parse_source_range(headers: Mapping[str, str]) -> tuple[int, int] | None:
         raise InvalidArgument(
             "x-amz-copy-source-range",
             text,
-            message="The x-amz-copy-source-range value must be of the form bytes=first-last where first and last"
+            message="The x-amz-copy-source-range value must be of the form bytes=first-last where"
+            " first and last"
             " are the zero-based offsets of the first and last bytes to copy",
         )
     return int(found[1]), int(found[2]) + 1
@@ -350,7 +353,8 @@ def _parse_checksum(headers: Mapping[str, str]) -> Checksum | None:
     known = [checksum for checksum in found if checksum is not None]
     if len(known) > 1:
         raise InvalidRequest(
-            message="Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed."
+            message="Expecting a single x-amz-checksum- header. Multiple checksum Types are not"
+            " allowed."
         )
     return known[0] if known else None
 

@@ -96,8 +96,8 @@ class ReadOperation(ObjectOperation):
 
 def _parse_overrides(params: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     found = [(header, params[name]) for name, header in _OVERRIDES.items() if name in params]
-    for header, value in found:
-        check_header_value(f"response-{header.lower()}", value)
+    for header, text in found:
+        check_header_value(f"response-{header.lower()}", text)
     return tuple(found)
 
 

@@ -1,4 +1,4 @@
-"""What limited access keys may do: every operation, right and wrong (s3.md 1.3; faults.md 3.6)."""
+"""Tests every operation against every kind of limited access key."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ UPLOAD = "0" * 32
 KEY = AccessKeyRecord(
     access_key=AccessKeyId("K"), secret_key="s", root=False, enabled=True, created_ms=1
 )
-# One request of each operation: method, target, headers, whether it only reads, whether it is of one object.
+# One request for each operation: method, target, headers, whether it only reads, and whether it is
+# confined to keys under a prefix.
 REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.ListBuckets: ("GET", "/", {}, True, False),
     ops.CreateBucket: ("PUT", "/buk", {}, False, False),
@@ -44,7 +45,13 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.ListObjectsV2: ("GET", "/buk?list-type=2&prefix=in/x", {}, True, True),
     ops.ListObjectVersions: ("GET", "/buk?versions&prefix=in/", {}, True, True),
     ops.ListMultipartUploads: ("GET", "/buk?uploads&prefix=in/", {}, True, True),
-    ops.DeleteObjects: ("POST", "/buk?delete", {**SIZE, "content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="}, False, True),
+    ops.DeleteObjects: (
+        "POST",
+        "/buk?delete",
+        {**SIZE, "content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="},
+        False,
+        True,
+    ),
     ops.PutObject: ("PUT", "/buk/in/k", SIZE, False, True),
     ops.CopyObject: ("PUT", "/buk/in/k", {"x-amz-copy-source": "buk/in/s"}, False, True),
     ops.GetObject: ("GET", "/buk/in/k", {}, True, True),
@@ -53,14 +60,26 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.GetObjectTagging: ("GET", "/buk/in/k?tagging", {}, True, True),
     ops.PutObjectTagging: ("PUT", "/buk/in/k?tagging", SIZE, False, True),
     ops.DeleteObjectTagging: ("DELETE", "/buk/in/k?tagging", {}, False, True),
-    ops.GetObjectAttributes: ("GET", "/buk/in/k?attributes", {"x-amz-object-attributes": "ETag"}, True, True),
+    ops.GetObjectAttributes: (
+        "GET",
+        "/buk/in/k?attributes",
+        {"x-amz-object-attributes": "ETag"},
+        True,
+        True,
+    ),
     ops.CreateMultipartUpload: ("POST", "/buk/in/k?uploads", {}, False, True),
     ops.UploadPart: ("PUT", f"/buk/in/k?partNumber=1&uploadId={UPLOAD}", SIZE, False, True),
-    ops.UploadPartCopy: ("PUT", f"/buk/in/k?partNumber=1&uploadId={UPLOAD}", {"x-amz-copy-source": "buk/in/s"}, False, True),
+    ops.UploadPartCopy: (
+        "PUT",
+        f"/buk/in/k?partNumber=1&uploadId={UPLOAD}",
+        {"x-amz-copy-source": "buk/in/s"},
+        False,
+        True,
+    ),
     ops.ListParts: ("GET", f"/buk/in/k?uploadId={UPLOAD}", {}, True, True),
     ops.CompleteMultipartUpload: ("POST", f"/buk/in/k?uploadId={UPLOAD}", SIZE, False, True),
     ops.AbortMultipartUpload: ("DELETE", f"/buk/in/k?uploadId={UPLOAD}", {}, False, True),
-}  # fmt: skip
+}
 HARMLESS = (ops.ListBuckets, ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning)
 
 
@@ -73,13 +92,15 @@ def allows(key, operation):
 
 
 def test_no_operation_is_left_out() -> None:
-    """A new operation is refused to limited keys until somebody says what it is; this table says it of all."""
+    """The table above checks each declaration's key limits independently, so it must be
+    complete.
+    """
     assert {each.operation for each in DECLARATIONS if each.parse} == set(REQUESTS)
 
 
 @pytest.mark.parametrize("kind", REQUESTS, ids=lambda kind: kind.__name__)
 def test_each_operation_for_each_kind_of_key(kind: type) -> None:
-    """Unlimited, read only, of this bucket, of another, of this prefix, of another."""
+    """The key is unlimited, read-only, write-level, or limited to buckets or prefixes."""
     method, target, headers, reads, of_object = REQUESTS[kind]
     operation = find_operation(method, target, headers)
     assert type(operation) is kind
@@ -95,7 +116,7 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
     assert allows(here, operation)
     assert allows(there, operation) is (kind is ops.ListBuckets)
     assert allows(below, operation) is (of_object or kind in HARMLESS)
-    # the keys of a DeleteObjects are judged one by one, when its document was read
+    # The keys of a DeleteObjects are checked one by one, after its document is read.
     assert allows(beside, operation) is (kind in HARMLESS or kind is ops.DeleteObjects)
     assert allows(replace(here, read_only=True, prefixes=("in/",)), operation) is (
         reads and (of_object or kind in HARMLESS)
@@ -104,7 +125,7 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
 
 @pytest.mark.parametrize("source", ["other/in/s", "buk/out/s"])
 def test_a_copy_reads_its_source(source: str) -> None:
-    """Limits hold for both ends."""
+    """The limits apply to the source as well as to the destination."""
     key = replace(KEY, buckets=("buk",), prefixes=("in/",))
     headers = {"x-amz-copy-source": source}
     copies = (
@@ -116,14 +137,14 @@ def test_a_copy_reads_its_source(source: str) -> None:
 
 
 def test_lists_show_no_more_than_the_prefix() -> None:
-    """A listing has to ask for what the key may see."""
+    """The listing's own prefix must be under a prefix of the access key."""
     key = replace(KEY, prefixes=("in/",))
     for query in ("", "&prefix=i", "&prefix=out/"):
         assert not allows(key, find_operation("GET", f"/buk?list-type=2{query}"))
 
 
 def test_single_keys() -> None:
-    """Of a DeleteObjects, one by one."""
+    """``allows_key`` checks one key of a DeleteObjects."""
     key = replace(KEY, prefixes=("in/", "x"))
     assert [allows_key(key, name) for name in ("in/a", "in", "xyz", "a")] == [
         True,

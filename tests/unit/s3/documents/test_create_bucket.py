@@ -1,4 +1,4 @@
-"""What a CreateBucket asks for besides a name (s3.md 1.1.2, 1.3)."""
+"""Tests the location, tags, ACL and object ownership of a CreateBucket."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.s3.requests import refusal
 
 
 def test_create_bucket_document() -> None:
-    """1.1.2: an empty body, an empty constraint, a constraint, tags; what makes another kind of bucket is refused."""
+    """The body may be empty, or have a constraint or tags. Other kinds of bucket are refused."""
     root = "CreateBucketConfiguration"
     assert parse_create_bucket(b"") == BucketConfiguration()
     assert parse_create_bucket(f"<{root}/>".encode()) == BucketConfiguration()
@@ -47,7 +47,7 @@ def test_create_bucket_document() -> None:
     ],
 )
 def test_location_constraints(constraint: str | None, region: str, code: str) -> None:
-    """1.1.2, row by row."""
+    """us-east-1 accepts no constraint, and any other region requires its own."""
     if code:
         error = refusal(check_location, constraint, S3Settings(region=region))
         assert (error.status, error.code) == (400, code)
@@ -73,10 +73,10 @@ def test_location_constraints(constraint: str | None, region: str, code: str) ->
         ),
     ],
 )
-def test_what_a_new_bucket_begins_with(
+def test_initial_bucket_settings(
     acl: str, ownership: str, is_open: bool, expected: str | list[BucketSetting]
 ) -> None:
-    """Enforced and blocked, as AWS has it since 2023; ``s3.new_bucket_acl = open``: as before."""
+    """ACLs are off and public access is blocked, unless ``s3.new_bucket_acl`` is ``open``."""
     if isinstance(expected, str):
         assert refusal(first_settings, acl, ownership, is_open=is_open).code == expected
     else:

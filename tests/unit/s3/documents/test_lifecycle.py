@@ -1,4 +1,4 @@
-"""Lifecycle documents in and out (s3.md 1.3, 11): answers are read back by botocore's own parser."""
+"""Tests the parsing and rendering of lifecycle documents. botocore reads the results."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ DAYS = "<Expiration><Days>3</Days></Expiration>"
     ],
 )
 def test_rules_read_as_they_were_written(rule: str) -> None:
-    """S3 API: GetBucketLifecycleConfiguration; what a client compares, as Terraform does, is the same."""
+    """Clients such as Terraform compare the rules that they read with those that they wrote."""
     document = xml(rule)
     shown = render_lifecycle(unpack_rules(pack_rules(parse_lifecycle(document))))
     assert read("GetBucketLifecycleConfiguration", shown) == read(
@@ -113,14 +113,14 @@ def test_rules_without_an_id_get_one_each() -> None:
     ],
 )
 def test_wrong_rules_are_refused(code: str, rules: list[str]) -> None:
-    """s3.md 11; nothing is stored that is not done."""
+    """SOS never stores a rule that it would not carry out."""
     with pytest.raises(S3Error) as refused:
         parse_lifecycle(xml(*rules))
     assert refused.value.code == code
 
 
 def test_headers_name_the_rule() -> None:
-    """S3 API: PutObject, CreateMultipartUpload: the id is URL-encoded."""
+    """The expiration and abort headers carry the rule's id, URL-encoded."""
     expiry = Expiry(1_356_220_800_000, "a rule/ü")
     date, rule = "Sun, 23 Dec 2012 00:00:00 GMT", "a%20rule%2F%C3%BC"
     assert expiration_headers(expiry) == [

@@ -1,4 +1,4 @@
-"""Parameters and tokens of listings (s3.md 6)."""
+"""Tests the parameters and continuation tokens of listings."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SECRET = bytes(range(32))
     [("0", 0), ("1", 1), ("1000", 1000), ("1001", 1000), ("2147483647", 1000), ("007", 7)],
 )
 def test_max_keys(text: str, value: int) -> None:
-    """6.1: above 1,000 serves and echoes 1,000; 0 is a page without entries."""
+    """A value above 1,000 is reduced to 1,000, and 0 asks for an empty page."""
     assert parse_list_parameters({"max-keys": text}).max_keys == value
 
 
@@ -33,20 +33,19 @@ def test_max_keys(text: str, value: int) -> None:
 )
 @pytest.mark.parametrize("name", ["max-keys", "max-uploads"])
 def test_bad_page_sizes(name: str, text: str) -> None:
-    """Section 11: not int32, negative -> 400 InvalidArgument."""
+    """A page size that is negative or not an int32 is an InvalidArgument."""
     error = refusal(parse_list_parameters, {name: text}, size_name=name)
     assert (error.status, error.code) == (400, "InvalidArgument")
     assert error.fields == (("ArgumentName", name), ("ArgumentValue", text))
 
 
-def test_negative_page_size_says_what_aws_says() -> None:
-    """6.1: the message of a negative ``max-keys``."""
+def test_negative_page_size_has_the_aws_message() -> None:
     error = refusal(parse_list_parameters, {"max-keys": "-5"})
     assert error.message == "Argument maxKeys must be an integer between 0 and 2147483647"
 
 
 def test_encoding_type() -> None:
-    """Section 11: ``encoding-type`` other than ``url``, or empty -> 400 InvalidArgument."""
+    """Any ``encoding-type`` but ``url``, even an empty one, is an InvalidArgument."""
     assert parse_list_parameters({"encoding-type": "url"}).encodes_url
     assert not parse_list_parameters({}).encodes_url
     for text in ("", "URL", "base64"):
@@ -54,7 +53,7 @@ def test_encoding_type() -> None:
 
 
 def test_version_markers() -> None:
-    """6.5: a version marker needs a key marker, and only ``null`` was ever issued."""
+    """A version marker needs a key marker."""
     assert parse_version_marker({}) == ("", "")
     assert parse_version_marker({"key-marker": "k"}) == ("k", "")
     assert parse_version_marker({"key-marker": "k", "version-id-marker": "null"}) == ("k", "null")
@@ -67,7 +66,7 @@ def test_version_markers() -> None:
 
 
 def test_upload_markers() -> None:
-    """6.6: ignored without a key marker; with it, an id that we never issued -> 400 InvalidArgument."""
+    """An upload marker is ignored without a key marker. With one, it must be a valid id."""
     assert parse_upload_marker({"upload-id-marker": "u"}) == ("", None)
     assert parse_upload_marker({"key-marker": "k"}) == ("k", None)
     upload = "0123456789abcdef" * 2
@@ -80,7 +79,7 @@ def test_upload_markers() -> None:
 
 
 def test_tokens() -> None:
-    """6.3: stateless, URL-safe, valid wherever the cluster's secret is known."""
+    """A token is stateless and URL-safe, and needs only the cluster's secret to verify."""
     for last in ("a", "dir/", "é😀", "\x00", "k" * 1024):
         token = seal_token(SECRET, last)
         assert open_token(SECRET, token).after == last
@@ -88,7 +87,7 @@ def test_tokens() -> None:
 
 
 def test_foreign_tokens() -> None:
-    """6.3, 11: not ours, changed, or empty -> 400 InvalidArgument; a token of another list is not ours."""
+    """A foreign, altered or empty token is refused, and so is one from another kind of listing."""
     token = seal_token(SECRET, "key")
     buckets = [bucket("aaa"), bucket("bbb")]
     page = page_buckets(buckets, secret=SECRET, prefix="", token="", max_buckets=1)
@@ -104,7 +103,7 @@ def test_foreign_tokens() -> None:
 
 
 def test_position() -> None:
-    """6.1: the token beats ``start-after``; an empty token is none only by setting."""
+    """The token takes precedence over ``start-after``. An empty token counts as absent."""
     token = seal_token(SECRET, "t")
     assert list_position(SECRET, token=token, start_after="s").after == "t"
     assert list_position(SECRET, token=None, start_after="s").after == "s"
@@ -117,7 +116,7 @@ def bucket(name: str) -> BucketRecord:
 
 
 def test_pages_of_buckets() -> None:
-    """1.1.3: pages join to the whole list; a token only if more follow."""
+    """The pages add up to the whole list, and the last one has no token."""
     buckets = [bucket(f"b{number:02d}") for number in range(7)] + [bucket("other")]
     seen: list[str] = []
     token = ""

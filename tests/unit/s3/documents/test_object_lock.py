@@ -1,4 +1,4 @@
-"""Documents and headers of object lock (S3 API: PutObjectLockConfiguration, PutObjectRetention, PutObjectLegalHold)."""
+"""Tests the documents and headers of object lock."""
 
 from __future__ import annotations
 
@@ -56,12 +56,12 @@ def test_a_configuration_reads_back(retention: DefaultRetention | None) -> None:
         (rule(f"<Mode>GOVERNANCE</Mode><Days>{'9' * 5000}</Days>"), "InvalidArgument"),
     ],
 )
-def test_what_is_no_configuration(document: bytes, code: str) -> None:
+def test_invalid_configuration_is_refused(document: bytes, code: str) -> None:
     assert refusal(parse_lock_configuration, document).code == code
 
 
 def test_a_lock_in_headers_reads_back() -> None:
-    """With the milliseconds that a client may send."""
+    """The round trip keeps the milliseconds of the date."""
     lock = ObjectLock(LockMode.COMPLIANCE, 1_999_999_999_123, legal_hold=False)
     headers = lock_headers(lock)
     assert ("x-amz-object-lock-retain-until-date", "2033-05-18T03:33:19.123Z") in headers

@@ -1,4 +1,4 @@
-"""From a head to an operation: what is taken, and what is refused by name (s3.md 1, 2.6, 11)."""
+"""Tests which requests parse into which operation, and which are refused."""
 
 from __future__ import annotations
 
@@ -53,9 +53,9 @@ def copy(source: str = "/src/key", headers: dict[str, str] | None = None) -> Cop
     return operation
 
 
-# --- PutObject --------------------------------------------------------------------------------------
+# --- PutObject ------------------------------------------------------------------------------------
 def test_put_stores_headers_as_sent() -> None:
-    """1.1.1: the stored headers, ``aws-chunked`` removed from Content-Encoding, metadata by lower-case name."""
+    """Content-Encoding loses ``aws-chunked``, and metadata names are stored in lower case."""
     operation = put(
         {
             "Content-Type": "text/plain",
@@ -82,14 +82,14 @@ def test_put_stores_headers_as_sent() -> None:
 
 
 def test_put_without_headers_stores_none() -> None:
-    """Nothing sent, nothing stored; only ``aws-chunked`` leaves no encoding (1.1.1)."""
+    """A Content-Encoding of only ``aws-chunked`` is not stored either."""
     assert put().headers == StoredHeaders()
     assert put({"content-encoding": "aws-chunked"}).headers.content_encoding is None
     assert put({"content-encoding": "gzip,br"}).headers.content_encoding == "gzip,br"
 
 
 def test_metadata_size() -> None:
-    """Section 11: user metadata over 2 KiB -> 400 MetadataTooLarge; names count without their prefix."""
+    """User metadata may have 2 KiB, not counting the prefix of its names."""
     put({"x-amz-meta-a": "v" * (METADATA_BYTES_MAX - 1)})
     error = refusal(put, {"x-amz-meta-a": "v" * METADATA_BYTES_MAX})
     assert (error.status, error.code) == (400, "MetadataTooLarge")
@@ -97,7 +97,7 @@ def test_metadata_size() -> None:
 
 
 def test_metadata_beyond_ascii() -> None:
-    """1.1.1: what is not ASCII comes back as RFC 2047 words; words of ASCII come back decoded (seen)."""
+    """As on AWS, non-ASCII values become RFC 2047 words, and words of ASCII text are decoded."""
     assert put({"x-amz-meta-a": "café"}).headers.user == (("a", "=?UTF-8?B?Y2Fmw6k=?="),)
     assert normalise_value("=?UTF-8?B?Y2Fmw6k=?=") == "=?UTF-8?B?Y2Fmw6k=?="
     assert normalise_value("=?utf-8?Q?caf=C3=A9?=") == "=?UTF-8?B?Y2Fmw6k=?="
@@ -118,32 +118,31 @@ def test_metadata_beyond_ascii() -> None:
     ],
 )
 def test_put_lengths(headers: dict[str, str], code: str) -> None:
-    """Section 11: PUT without length 411; plain chunked 501; over 5 GiB 400 EntityTooLarge."""
+    """A PUT needs a Content-Length of at most 5 GiB."""
     assert refusal(find_operation, "PUT", "/buk/k", headers).code == code
 
 
 @pytest.mark.parametrize("length", [None, "", "-1", "x", "1.0"])
 def test_aws_chunked_needs_its_decoded_length(length: str | None) -> None:
-    """Section 11: aws-chunked without or with a bad decoded length -> 411."""
     headers = {} if length is None else {"x-amz-decoded-content-length": length}
     error = refusal(put, headers, payload=CHUNKED)
     assert (error.status, error.code) == (411, "MissingContentLength")
 
 
 def test_aws_chunked_body() -> None:
-    """2.6: the decoded length is the size; Content-Length is optional then; HTTP chunking may wrap it."""
+    """The size is the decoded length. Content-Length is optional, and HTTP chunking is allowed."""
     headers = {"transfer-encoding": "chunked", "x-amz-decoded-content-length": "7"}
     operation = find_operation("PUT", "/buk/k", headers, payload=CHUNKED)
     assert isinstance(operation, PutObject)
     assert (operation.body.size_bytes, operation.body.is_chunked) == (7, True)
     big = {"x-amz-decoded-content-length": str(OBJECT_BYTES_MAX + 1)}
     assert refusal(put, big, payload=CHUNKED).code == "EntityTooLarge"
-    # Plain: ignored (seen).
+    # Like AWS, SOS ignores the decoded length of a plain body.
     assert put({"x-amz-decoded-content-length": "junk"}).body.size_bytes == 5
 
 
 def test_plain_chunked_is_superset() -> None:
-    """2.6: accepted only by setting, then capped while reading."""
+    """Superset mode accepts HTTP chunking, and enforces the size limit while reading."""
     operation = find_operation("PUT", "/buk/k", {"transfer-encoding": "chunked"}, settings=SUPERSET)
     assert isinstance(operation, PutObject)
     assert (operation.body.size_bytes, operation.body.bytes_max) == (None, OBJECT_BYTES_MAX)
@@ -173,7 +172,7 @@ def test_plain_chunked_is_superset() -> None:
     ],
 )
 def test_refused_headers_of_a_put(headers: dict[str, str], status: int, code: str) -> None:
-    """1.5: an encryption, a lock, an ACL or a condition is never ignored; 501 names the header."""
+    """Encryption, locks, ACLs and conditions are never ignored. A 501 names the header."""
     error = refusal(put, headers)
     assert (error.status, error.code) == (status, code)
     if status == 501:
@@ -182,7 +181,7 @@ def test_refused_headers_of_a_put(headers: dict[str, str], status: int, code: st
 
 
 def test_headers_that_pass() -> None:
-    """1.0, 1.5: canned ACLs that change nothing, STANDARD, unknown headers, the expected owner."""
+    """A PUT accepts a harmless ACL, the STANDARD class, unknown headers and an expected owner."""
     operation = put(
         {
             "x-amz-acl": "bucket-owner-full-control",
@@ -196,21 +195,21 @@ def test_headers_that_pass() -> None:
 
 
 def test_put_conditions() -> None:
-    """4.3: the two conditions of a write arrive as the catalog judges them."""
+    """If-None-Match and If-Match become the condition that the catalog evaluates."""
     assert put({"if-none-match": "*"}).condition == WriteCondition(if_none_match_any=True)
     assert put({"if-match": '"abc"'}).condition == WriteCondition(if_match="abc")
 
 
 def test_put_parameters() -> None:
-    """7, 1.1: a part number without its upload, and a version, are errors; never a plain PUT."""
+    """A part number without an upload id, or a version id, never runs as a plain PUT."""
     assert refusal(find_operation, "PUT", "/buk/k?partNumber=1", SIZE).code == "InvalidArgument"
     assert refusal(find_operation, "PUT", "/buk/k?versionId=x", SIZE).code == "InvalidArgument"
     error = refusal(find_operation, "PUT", "/buk/k?partNumber=1&uploadId=u", SIZE)
     assert (error.status, error.fields[0]) == (404, ("UploadId", "u"))
 
 
-def test_presigned_parameters_count() -> None:
-    """2.3: on a presigned URL, a refused feature in the query is refused; without presigning it is a custom name."""
+def test_presigned_parameters_act_as_headers() -> None:
+    """An ``x-amz-*`` parameter acts as a header in a presigned URL, and is ignored otherwise."""
     target = "/buk/k?x-amz-server-side-encryption=AES256"
     assert refusal(find_operation, "PUT", target, SIZE, presigned=True).status == 501
     assert isinstance(find_operation("PUT", target, SIZE), PutObject)
@@ -219,7 +218,7 @@ def test_presigned_parameters_count() -> None:
     assert operation.headers.user == (("a", "1"),)
 
 
-# --- CopyObject -------------------------------------------------------------------------------------
+# --- CopyObject -----------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("source", "bucket", "key"),
     [
@@ -234,7 +233,7 @@ def test_presigned_parameters_count() -> None:
     ],
 )
 def test_copy_source(source: str, bucket: str, key: str) -> None:
-    """1.1.6: one leading slash, cut at the last version, decoded once as a path."""
+    """The parser strips one leading slash, splits off the version id and decodes the path once."""
     operation = copy(source)
     assert (operation.source.bucket, operation.source.key) == (bucket, key)
 
@@ -246,14 +245,14 @@ def test_copy_source(source: str, bucket: str, key: str) -> None:
     ],
 )
 def test_bad_copy_source(source: str) -> None:
-    """Section 11: without ``/``, without key, undecodable, bad version -> 400 InvalidArgument."""
+    """A source without a bucket, without a key or with a bad encoding is an InvalidArgument."""
     error = refusal(copy, source)
     assert (error.status, error.code) == (400, "InvalidArgument")
     assert error.fields[0] == ("ArgumentName", "x-amz-copy-source")
 
 
 def test_copy_source_that_cannot_exist() -> None:
-    """A source bucket that could not be is 404 NoSuchBucket; a key over 1,024 bytes is too long everywhere."""
+    """An invalid bucket name is a NoSuchBucket, and a key over 1,024 bytes a KeyTooLongError."""
     assert refusal(copy, "B_/k").code == "NoSuchBucket"
     assert refusal(copy, "src/" + "k" * 1025).code == "KeyTooLongError"
 
@@ -271,14 +270,14 @@ def test_copy_source_that_cannot_exist() -> None:
         ({"x-amz-meta-a": "1"}, False),
     ],
 )
-def test_what_makes_a_self_copy_legal(headers: dict[str, str], changes: bool) -> None:
-    """1.1.6: REPLACE (even empty), a storage class, a checksum algorithm, a version, or If-Match (seen)."""
+def test_changes_that_permit_a_self_copy(headers: dict[str, str], changes: bool) -> None:
+    """REPLACE, a storage class, a checksum algorithm, a version id or If-Match is a change."""
     assert copy(headers=headers).changes_something is changes
     assert copy("src/key?versionId=null", headers).changes_something
 
 
 def test_copy_headers() -> None:
-    """1.1.6: COPY ignores the request's metadata, REPLACE takes only the request's."""
+    """COPY ignores the request's metadata, and REPLACE uses only the request's."""
     metadata = {"content-type": "a/b", "x-amz-meta-a": "1"}
     assert copy(headers=metadata).headers is None
     replaced = copy(headers=metadata | {"x-amz-metadata-directive": "REPLACE"})
@@ -301,14 +300,14 @@ def test_copy_headers() -> None:
     ],
 )
 def test_refused_copies(headers: dict[str, str], status: int, code: str) -> None:
-    """Section 11: unknown directive 400 InvalidArgument, a body 400 InvalidRequest; 501 for what is not done."""
+    """An unknown directive or a body gets a 400, and an unsupported feature a 501."""
     error = refusal(copy, headers=headers)
     assert (error.status, error.code) == (status, code)
 
 
-# --- reads and deletes ------------------------------------------------------------------------------
+# --- reads and deletes ----------------------------------------------------------------------------
 def test_get_object() -> None:
-    """1.1.5: overrides, checksum mode and ``versionId=null``; HEAD reads the same."""
+    """GET and HEAD accept response overrides, the checksum mode and ``versionId=null``."""
     query = "versionId=null&response-content-type=text/html&response-expires=never"
     operation = find_operation("GET", f"/buk/k?{query}", {"x-amz-checksum-mode": "ENABLED"})
     assert isinstance(operation, GetObject)
@@ -320,21 +319,21 @@ def test_get_object() -> None:
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "DELETE"])
 def test_an_empty_version_id(method: str) -> None:
-    """Section 11: ``versionId`` empty -> 400 InvalidArgument; which ids are ours the handler knows."""
+    """The parser refuses an empty ``versionId``. The handler validates all others."""
     error = refusal(find_operation, method, "/buk/k?versionId=")
     assert error.code == "InvalidArgument"
     assert error.fields == (("ArgumentName", "versionId"), ("ArgumentValue", ""))
 
 
 def test_overrides_cannot_split_the_response() -> None:
-    """Section 11: a header value with CR, LF or NUL never reaches a response."""
+    """A value with CR, LF or NUL never reaches a response header."""
     for text in ("a%0D%0Ab", "%00", "%7F"):
         error = refusal(find_operation, "GET", f"/buk/k?response-content-type={text}")
         assert error.code == "InvalidArgument"
 
 
 def test_delete_object() -> None:
-    """4.3: ``If-Match``, with ``*`` too; no other condition."""
+    """A delete accepts ``If-Match``, including ``*``, and no other condition."""
     operation = find_operation("DELETE", "/buk/k", {"if-match": "*"})
     assert isinstance(operation, DeleteObject)
     assert operation.condition == WriteCondition(if_match="*")
@@ -348,7 +347,7 @@ def test_delete_object() -> None:
 
 
 def test_delete_objects() -> None:
-    """1.1.7, section 11: an integrity header is required; 8 MiB at most; no streaming token."""
+    """The body needs an integrity header, has at most 8 MiB, and cannot be aws-chunked."""
     mfa = {"x-amz-mfa": "1"}
     assert refusal(find_operation, "POST", "/buk?delete", SIZE | MD5 | mfa).status == 501
     operation = find_operation("POST", "/buk?delete", SIZE | MD5)
@@ -367,22 +366,22 @@ def test_delete_objects() -> None:
     ("method", "target"),
     [("GET", "/buk/k"), ("GET", "/buk"), ("DELETE", "/buk/k"), ("PUT", "/buk"), ("GET", "/")],
 )
-def test_streaming_tokens_are_for_uploads(method: str, target: str) -> None:
-    """3.2: elsewhere 400 InvalidRequest."""
+def test_only_uploads_accept_aws_chunked(method: str, target: str) -> None:
+    """Any other operation refuses an aws-chunked body with InvalidRequest."""
     error = refusal(find_operation, method, target, {"content-length": "0"}, payload=CHUNKED)
     assert (error.status, error.code) == (400, "InvalidRequest")
 
 
 @pytest.mark.parametrize("target", ["/buk", "/buk?list-type=2", "/buk?location", "/buk?acl", "/"])
 @pytest.mark.parametrize("name", ["if-match", "if-none-match", "if-modified-since"])
-def test_conditions_without_a_row(target: str, name: str) -> None:
-    """1.5: ``If-*`` where section 4 has no row -> 501."""
+def test_unsupported_conditions(target: str, name: str) -> None:
+    """An ``If-*`` header that the operation does not evaluate gets a 501."""
     assert refusal(find_operation, "GET", target, {name: "*"}).status == 501
 
 
-# --- buckets ----------------------------------------------------------------------------------------
+# --- buckets --------------------------------------------------------------------------------------
 def test_create_bucket() -> None:
-    """1.1.2, 2.6: no length means no body; a Content-Type alone does not make one."""
+    """A request without a length has no body, even if it has a Content-Type."""
     for headers in ({}, {"content-length": "0"}, {"content-type": "application/xml"}):
         operation = find_operation("PUT", "/buk", headers)
         assert isinstance(operation, CreateBucket)
@@ -415,7 +414,7 @@ def test_create_bucket() -> None:
     ],
 )
 def test_headers_of_create_bucket(headers: dict[str, str], status: int) -> None:
-    """1.5: what a new bucket would not have is refused."""
+    """CreateBucket refuses headers for features that the bucket would not get."""
     if status:
         assert refusal(find_operation, "PUT", "/buk", headers).status == status
     else:
@@ -424,7 +423,7 @@ def test_headers_of_create_bucket(headers: dict[str, str], status: int) -> None:
 
 @pytest.mark.parametrize("name", ["ab", "A-b-c", "a_b", "x" * 64, "192.168.1.1", "caf%C3%A9"])
 def test_buckets_that_cannot_exist(name: str) -> None:
-    """Section 11: CreateBucket 400 InvalidBucketName, others 404 NoSuchBucket, after everything else."""
+    """The name is checked last: InvalidBucketName for CreateBucket, and otherwise NoSuchBucket."""
     error = refusal(find_operation, "PUT", f"/{name}")
     assert (error.status, error.code) == (400, "InvalidBucketName")
     for method, target in (("GET", f"/{name}"), ("HEAD", f"/{name}/k"), ("DELETE", f"/{name}")):
@@ -433,7 +432,7 @@ def test_buckets_that_cannot_exist(name: str) -> None:
 
 
 def test_list_buckets() -> None:
-    """1.1.3: parameters and their limits."""
+    """ListBuckets parses its parameters and enforces their limits."""
     plain = find_operation("GET", "/?x-id=ListBuckets")
     assert plain == ListBuckets(
         prefix="", continuation_token="", bucket_region=None, max_buckets=10_000, shows_region=False
@@ -446,7 +445,7 @@ def test_list_buckets() -> None:
 
 
 def test_lists() -> None:
-    """6.1: the parameters of each listing."""
+    """Each listing parses its own parameters."""
     v2 = find_operation(
         "GET", "/buk?list-type=2&prefix=p&delimiter=%2F&max-keys=2&start-after=s&fetch-owner=true"
     )
@@ -465,7 +464,7 @@ def test_lists() -> None:
 
 
 def test_subresources() -> None:
-    """1.4: what is asked of a configuration that is not there."""
+    """A request for a configuration that SOS lacks keeps its selector."""
     get = find_operation("GET", "/buk?inventory&id=x")
     assert isinstance(get, GetSubresource)
     assert (get.selector, get.configuration_id) == ("inventory", "x")

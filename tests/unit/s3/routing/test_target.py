@@ -1,4 +1,4 @@
-"""Reading the request target: host, path, query, method (s3.md 1.4, 2.1-2.4)."""
+"""Tests routing by host, path, query and method."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ VIRTUAL = S3Settings(domains=("s3.example.com", "localhost"))
     ],
 )
 def test_path_style(path: str, bucket: str, key: str) -> None:
-    """P7: The key is everything after the bucket's slash, decoded once, literal (s3.md 2.2)."""
+    """P7: The key is everything after the bucket's slash, decoded once and not normalized."""
     target = find_target("GET", path)
     assert (target.bucket, target.key) == (bucket, key)
 
@@ -65,7 +65,7 @@ def test_path_style(path: str, bucket: str, key: str) -> None:
     "raw", [b"/b/caf\xc3\xa9", b"/b/\xe2\x9c\x93%41"], ids=["raw UTF-8", "mixed"]
 )
 def test_raw_utf8_in_the_path(raw: bytes) -> None:
-    """Bytes that are UTF-8 are what they say, encoded or not."""
+    """UTF-8 in the path is accepted with or without percent-encoding."""
     target = parse_target(make_head("GET", raw), S3Settings())
     assert target.key in ("café", "✓A")
 
@@ -74,7 +74,7 @@ def test_raw_utf8_in_the_path(raw: bytes) -> None:
     "target", ["/b/%zz", "/b/%4", "/b/%", "/b/%ff", "/b/%ED%A0%80", "/%zz/k", "/b?%zz", "/b?a=%ff"]
 )
 def test_undecodable_targets(target: str) -> None:
-    """Section 11: bad percent-encoding or bytes that are not UTF-8 -> 400 InvalidURI."""
+    """Bad percent-encoding, or encoded bytes that are not UTF-8, are an InvalidURI."""
     error = refusal(find_target, "GET", target)
     assert isinstance(error, InvalidURI)
     assert error.status == 400
@@ -82,7 +82,7 @@ def test_undecodable_targets(target: str) -> None:
 
 @pytest.mark.parametrize("raw", [b"/b/\xff", b"/b/\xff%41", b"b/k", b"*", b"ftp://h/b"])
 def test_undecodable_raw_targets(raw: bytes) -> None:
-    """The same for raw bytes, and for targets in no known form."""
+    """Raw bytes that are not UTF-8, and targets of an unknown form, are an InvalidURI."""
     assert isinstance(
         refusal(lambda: parse_target(make_head("GET", raw), S3Settings())), InvalidURI
     )
@@ -90,7 +90,7 @@ def test_undecodable_raw_targets(raw: bytes) -> None:
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "HEAD", "DELETE"])
 def test_key_length(method: str) -> None:
-    """Section 11: a key over 1,024 bytes of UTF-8 -> 400 KeyTooLongError, every method."""
+    """Every method refuses a key of more than 1,024 bytes of UTF-8."""
     assert find_target(method, "/b/" + "k" * KEY_BYTES_MAX).key == "k" * KEY_BYTES_MAX
     assert find_target(method, "/b/" + "%C3%A9" * 512).key == "é" * 512
     for key in ("k" * (KEY_BYTES_MAX + 1), "%C3%A9" * 512 + "k"):
@@ -100,12 +100,12 @@ def test_key_length(method: str) -> None:
 
 
 def test_empty_bucket_segment() -> None:
-    """Section 11: ``//k`` -> 400 InvalidBucketName."""
+    """The path ``//k`` is an InvalidBucketName."""
     assert isinstance(refusal(find_target, "GET", "//k"), InvalidBucketName)
 
 
 def test_header_section_size() -> None:
-    """Section 11: headers over 8 KiB -> 400 RequestHeaderSectionTooLarge."""
+    """The headers may have at most 8 KiB."""
     find_target("GET", "/b", {"x": "v" * (HEADER_BYTES_MAX - 100)})
     error = refusal(find_target, "GET", "/b", {"x": "v" * HEADER_BYTES_MAX})
     assert (error.status, error.code) == (400, "RequestHeaderSectionTooLarge")
@@ -127,7 +127,7 @@ def test_header_section_size() -> None:
     ],
 )
 def test_virtual_host_style(host: str, bucket: str) -> None:
-    """A bucket is taken only from a host below a configured domain; never guessed (s3.md 2.1)."""
+    """Only a host below a configured domain names a bucket."""
     head = sent_head("GET", "/x/k", [(b"host", host.encode())])
     target = parse_target(head, VIRTUAL)
     assert (target.bucket, target.key) == ((bucket, "x/k") if bucket else ("x", "k"))
@@ -161,13 +161,13 @@ def test_virtual_host_style(host: str, bucket: str) -> None:
         ("GET", "/b/k", "GetObject"),
         ("HEAD", "/b/k?partNumber=1", "HeadObject"),
         ("DELETE", "/b/k?versionId=null", "DeleteObject"),
-        # a bucket's selector on a key path is answered for the bucket (seen)
+        # As on AWS, a bucket's selector on an object's path addresses the bucket.
         ("GET", "/b/k?location", "GetBucketLocation"),
         ("GET", "/b/k?versioning", "GetBucketVersioning"),
         ("PUT", "/b?versioning", "PutBucketVersioning"),
         ("GET", "/b/k?cors", "GetBucketSetting"),
         ("PUT", "/b?tagging", "PutBucketSetting"),
-        # later waves
+        # Multipart uploads, selectors of objects, and unsupported requests.
         ("POST", "/b/k?uploads", "CreateMultipartUpload"),
         ("PUT", "/b/k?partNumber=1&uploadId=u", "UploadPart"),
         ("GET", "/b/k?uploadId=u", "ListParts"),
@@ -182,12 +182,12 @@ def test_virtual_host_style(host: str, bucket: str) -> None:
     ],
 )
 def test_operation_by_method_and_query(method: str, target: str, kind: str) -> None:
-    """Method, path and selectors name the operation (s3.md 1.1, 1.4, 2.3)."""
+    """The method, the path and the selector determine the operation."""
     assert find_target(method, target).label == kind
 
 
 def test_bucket_selector_drops_the_key() -> None:
-    """``/b/k?location`` is about the bucket, ``/b/k?acl`` about the object (section 11)."""
+    """``/b/k?location`` addresses the bucket, and ``/b/k?acl`` the object."""
     assert find_target("GET", "/b/k?location").key == ""
     assert find_target("GET", "/b/k?location").resource is Resource.BUCKET
     assert find_target("GET", "/b/k?acl").key == "k"
@@ -195,8 +195,8 @@ def test_bucket_selector_drops_the_key() -> None:
 
 
 @pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
-def test_truthful_selectors_of_buckets(selector: str) -> None:
-    """1.4: GET tells the truth, PUT may at most repeat it, POST is refused, DELETE has nothing to delete, HEAD is not allowed."""
+def test_selectors_of_unset_configurations(selector: str) -> None:
+    """GET and DELETE are served, PUT only where it can state a default, and POST and HEAD never."""
     assert find_target("GET", f"/b?{selector}").label == "GetSubresource"
     assert find_target("DELETE", f"/b?{selector}").label == "DeleteSubresource"
     put = "PutSubresource" if selector in WITH_DEFAULT else "Unsupported"
@@ -209,8 +209,8 @@ def test_truthful_selectors_of_buckets(selector: str) -> None:
 @pytest.mark.parametrize(
     "target", ["/b?acl", "/b?object-lock", "/b/k?acl", "/b/k?retention", "/b/k?legal-hold"]
 )
-def test_what_is_never_removed(target: str) -> None:
-    """The AWS model has no DELETE of these: 405, and it names what is allowed."""
+def test_selectors_without_delete(target: str) -> None:
+    """The AWS API has no DELETE for these selectors. The 405 names the allowed methods."""
     error = refusal(find_target, "DELETE", target)
     assert isinstance(error, MethodNotAllowed)
     assert error.headers == (("Allow", "GET, PUT"),)
@@ -223,12 +223,14 @@ def test_what_is_never_removed(target: str) -> None:
     + [f"/b/k?{selector}" for selector in sorted(REFUSED_ON_OBJECTS)],
 )
 def test_refused_selectors(method: str, target: str) -> None:
-    """1.4: 501 with any method; nothing falls through to the plain operation."""
+    """Every method gets a 501, and none runs as the plain operation."""
     assert find_target(method, target).label == "Unsupported"
 
 
 def test_every_selector_of_the_sdk_is_known() -> None:
-    """No selector of the AWS model may be taken for an unknown parameter: a PUT would store its XML as an object."""
+    """If a selector were ignored as an unknown parameter, a PUT would store its XML as an
+    object.
+    """
     from botocore.loaders import Loader
 
     model = Loader().load_service_model("s3", "service-2")
@@ -240,7 +242,7 @@ def test_every_selector_of_the_sdk_is_known() -> None:
 
 
 def test_two_selectors() -> None:
-    """Section 11: two selectors -> 400 InvalidArgument; a repeated name counts once."""
+    """Two selectors are an InvalidArgument. A repeated selector counts once."""
     error = refusal(find_target, "GET", "/b?acl&location")
     assert isinstance(error, InvalidArgument)
     assert error.message == "Conflicting query string parameters: acl, location"
@@ -270,7 +272,7 @@ def test_two_selectors() -> None:
     ],
 )
 def test_methods_that_are_not_allowed(method: str, target: str, resource: str) -> None:
-    """2.4 and section 11: 405 with Allow, Method and ResourceType."""
+    """A 405 has the Allow header and the fields Method and ResourceType."""
     error = refusal(find_target, method, target)
     assert isinstance(error, MethodNotAllowed)
     assert error.status == 405
@@ -280,7 +282,7 @@ def test_methods_that_are_not_allowed(method: str, target: str, resource: str) -
 
 
 def test_post_on_a_bucket() -> None:
-    """2.4: not a form -> 412; a form is PostObject (its authentication is inside)."""
+    """A form is a PostObject, and any other body gets a 412."""
     error = refusal(find_target, "POST", "/b")
     assert isinstance(error, PreconditionFailed)
     assert error.status == 412
@@ -289,7 +291,7 @@ def test_post_on_a_bucket() -> None:
 
 
 def test_preflight() -> None:
-    """2.6: OPTIONS needs no authentication, but an Origin and the method that is to follow (section 11)."""
+    """OPTIONS needs the headers Origin and Access-Control-Request-Method."""
     origin = {"origin": "http://o"}
     target = find_target("OPTIONS", "/b/k", origin | {"access-control-request-method": "GET"})
     assert (target.label, target.bucket, target.key) == ("Preflight", "b", "k")
@@ -298,7 +300,7 @@ def test_preflight() -> None:
 
 
 def test_query_rules() -> None:
-    """2.3: split at ``&``, then the first ``=``; ``+`` is a space; empty pieces are nothing."""
+    """The query splits at ``&`` and the first ``=``. ``+`` is a space; empty pairs are dropped."""
     assert parse_query("a=b=c&d+e=%2B&f&&g=") == (
         ("a", "b=c"),
         ("d e", "+"),
@@ -309,13 +311,13 @@ def test_query_rules() -> None:
 
 
 def test_headers_are_trimmed_lowered_and_joined() -> None:
-    """Names compare without case; repeats are joined (RFC 9110, 5.3)."""
+    """Header names ignore case, and repeated headers are joined (RFC 9110, 5.3)."""
     head = sent_head("GET", "/", [(b"X-A", b" 1 "), (b"x-a", b"2"), (b"X-L", b"\xe9")])
     assert head.headers == {"x-a": "1,2", "x-l": "é"}
 
 
 def test_parameters_of_presigned_urls_act_as_headers() -> None:
-    """2.3: ``x-amz-*`` parameters of the operation count as headers; those of the signature do not; headers win."""
+    """The signature's own parameters are left out, and a real header takes precedence."""
     head = make_head(
         "PUT",
         "/b/k?X-Amz-Date=d&X-Amz-Signature=s&X-Amz-Meta-A=1&x-amz-acl=private&x-amz-meta-b=2&x-id=x",
@@ -332,7 +334,7 @@ def test_parameters_of_presigned_urls_act_as_headers() -> None:
     "query", ["x-amz-meta-a=1%0D%0Ax:%20y", "x-amz-meta-a%0D%0Ab=1", "x-amz-a%20b"]
 )
 def test_parameters_cannot_break_headers(query: str) -> None:
-    """A decoded CR LF would split the response in which the value comes back."""
+    """A decoded CR LF would split the response that returns the value."""
     assert isinstance(
         refusal(with_query_headers, make_head("PUT", f"/b/k?{query}")), InvalidArgument
     )
@@ -371,5 +373,5 @@ def test_parameters_cannot_break_headers(query: str) -> None:
     ],
 )
 def test_bucket_names(name: str, valid: bool) -> None:
-    """1.1.2 (UG: bucketnamingrules)."""
+    """Names follow the bucket naming rules of the S3 User Guide."""
     assert is_bucket_name(name) is valid

@@ -1,0 +1,66 @@
+"""Tests the declarations of the S3 operations as a whole."""
+
+from collections import Counter
+from dataclasses import fields, replace
+
+import pytest
+
+from sos.base.values import value
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.s3.access.actions import wants_of
+from sos.s3.access.limited_keys import check_limits
+from sos.s3.routing import operations as ops
+from sos.s3.routing.declaration import Declaration, KeyLevel
+from sos.s3.routing.registry import DECLARATIONS, declaration_of
+from tests.support.s3.requests import find_operation
+
+GET_OBJECT = declaration_of(find_operation("GET", "/buk/k"))
+
+
+@pytest.mark.parametrize("omitted", ["actions", "key_level", "key_scope"])
+def test_declaration_must_state_its_permissions(omitted):
+    arguments = {field.name: getattr(GET_OBJECT, field.name) for field in fields(Declaration)}
+    del arguments[omitted]
+    with pytest.raises(TypeError, match=omitted):
+        Declaration(**arguments)
+
+
+def test_declaration_with_no_actions_is_refused():
+    with pytest.raises(ValueError, match="GetObject must declare the actions"):
+        replace(GET_OBJECT, actions=())
+
+
+def test_undeclared_subclass_inherits_no_permissions():
+    @value()
+    class Undeclared(ops.HeadBucket):
+        pass
+
+    operation = Undeclared(bucket="buk")
+    key = AccessKeyRecord(access_key="K", secret_key="s", root=False, enabled=True, created_ms=1)
+    with pytest.raises(KeyError):
+        wants_of(operation)
+    with pytest.raises(KeyError):
+        check_limits(replace(key, read_only=True), operation)
+
+
+def test_only_get_and_head_are_open_to_read_only_keys():
+    for each in DECLARATIONS:
+        assert (each.key_level is KeyLevel.READ) == (each.method in ("GET", "HEAD")), each.label
+
+
+def test_action_names_are_in_lower_case():
+    """Policies are compared in lower case, so a Deny would never match any other spelling."""
+    for each in DECLARATIONS:
+        for action in (*each.actions, *each.version_actions):
+            assert action.startswith("s3:")
+            assert action.islower()
+
+
+def test_class_with_several_declarations_is_told_apart_by_selector():
+    counts = Counter(each.operation for each in DECLARATIONS)
+    for each in DECLARATIONS:
+        if counts[each.operation] > 1:
+            path = "/buk/k" if issubclass(each.operation, ops.ObjectOperation) else "/buk"
+            target = f"{path}?{each.selector}"
+            operation = find_operation(each.method, target, {"content-length": "0"})
+            assert declaration_of(operation) is each
