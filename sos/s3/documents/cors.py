@@ -77,8 +77,8 @@ def _parse_rule(node: XmlNode) -> CorsRule:
     for text in found.get("ExposeHeader", []):
         if "*" in text:
             raise InvalidRequest(
-                message=f'ExposeHeader "{text}" contains wildcard. We currently do not support wildcard'
-                " for ExposeHeader."
+                message=f'ExposeHeader "{text}" contains wildcard. We currently do not support'
+                " wildcard for ExposeHeader."
             )
     name = found.get("ID", [""])[0]
     if len(name) > _ID_CHARS_MAX:

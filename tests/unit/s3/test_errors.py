@@ -114,7 +114,7 @@ def test_503_says_when_to_retry() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "told"),
+    ("error", "expected"),
     [
         (QueueFull("4096 wait at n1"), "reduce your request rate"),
         (NoMajority("n2@0 is down"), "No majority"),
@@ -123,14 +123,14 @@ def test_503_says_when_to_retry() -> None:
         (Unavailable("blob 00 of n2"), "cannot be served now"),
     ],
 )
-def test_503_message_matches_its_cause(error: Unavailable, told: str) -> None:
+def test_503_message_matches_its_cause(error: Unavailable, expected: str) -> None:
     """The code is always SlowDown, but only an overload message asks the client to slow down.
 
     No message reveals internal details.
     """
     answer = unavailable_error(error)
     assert (answer.code, answer.status) == ("SlowDown", 503)
-    assert told in answer.message
+    assert expected in answer.message
     assert "n2" not in answer.message
 
 

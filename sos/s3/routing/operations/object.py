@@ -118,7 +118,7 @@ declare(
         version_actions=("s3:getobjectversion",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.objects.get_object,
+        handler=lambda handlers: handlers.reads.get_object,
     )
 )
 
@@ -140,7 +140,7 @@ declare(
         version_actions=("s3:getobjectversion",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.objects.head_object,
+        handler=lambda handlers: handlers.reads.head_object,
     )
 )
 
@@ -179,7 +179,7 @@ declare(
         version_actions=("s3:getobjectversionattributes", "s3:getobjectversion"),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.objects.get_attributes,
+        handler=lambda handlers: handlers.reads.get_attributes,
     )
 )
 
@@ -254,7 +254,7 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
         streams=True,
-        handler=lambda handlers: handlers.objects.put_object,
+        handler=lambda handlers: handlers.writes.put_object,
     )
 )
 
@@ -373,7 +373,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.objects.copy_object,
+        handler=lambda handlers: handlers.writes.copy_object,
     )
 )
 
@@ -412,7 +412,7 @@ declare(
         version_actions=("s3:deleteobjectversion",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.objects.delete_object,
+        handler=lambda handlers: handlers.writes.delete_object,
     )
 )
 
@@ -452,6 +452,6 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
-        handler=lambda handlers: handlers.objects.delete_objects,
+        handler=lambda handlers: handlers.writes.delete_objects,
     )
 )
