@@ -29,7 +29,7 @@ def _ask(run: Run, ask: Callable[[AccessKeys], Coroutine[Any, Any, _Answer]]) ->
 
 
 def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
-    """Its account was looked for by name, and that may be the number of another one: of the root account here."""
+    """An account's name may equal the number of another account, here of the root account."""
 
     async def rotate(keys: AccessKeys) -> None:
         root = await keys.create_account("root")

@@ -1,6 +1,10 @@
-"""`sos prove`: does a store that speaks S3 keep its word? Concurrent clients, a recorded history, a verdict.
+"""`sos prove`: checks the consistency of any S3 store with concurrent clients.
 
-A product of its own: it imports nothing of the rest of SOS and judges any endpoint by the same rules. It promises to
-claim no more than it saw, and to leave nothing behind. It knows nothing of how a store works inside; only `local`
-starts nodes of SOS, by their command line.
+Read ``run`` first. Clients (``workload``, ``operations``) record what they send and receive
+(``recording``, ``history``). The checker (``linearizability``, ``properties``, ``verdict``) decides
+which properties held, and the report modules present the result.
+
+The package imports nothing from the rest of SOS and judges every endpoint by the same rules. It
+claims only what it observed, and removes the data that it wrote. Only ``local`` and ``nemesis``
+know SOS: they start nodes through the command line and inject faults.
 """

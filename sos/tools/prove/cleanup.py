@@ -1,4 +1,4 @@
-"""Removes what a run wrote: objects, uploads and old versions, page by page, and only below its own prefix."""
+"""Removes the objects, uploads and versions that a run wrote below its own prefix."""
 
 from __future__ import annotations
 
@@ -10,16 +10,19 @@ from urllib.parse import quote
 from sos.tools.prove.s3 import NO_BUCKET, Fate, Outcome, Store, insist, xml_rows, xml_text
 from sos.tools.prove.workload import Pacer
 
-# Pages in a row of which nothing went: a listing may be a moment late, but not for ever.
+# Give up after this many consecutive listings without progress. A listing may lag briefly.
 _USELESS_MAX = 3
 _LATE_S = 0.5
-_SILENT_MAX = 3  # requests in a row without an answer
+_SILENT_MAX = 3  # consecutive requests without a response
 
 Row = tuple[str, str]  # a key, and the id of an upload or a version
 
 
 async def clean(store: Store, pacer: Pacer, prefix: str, *, is_own_bucket: bool) -> bool:
-    """Whether nothing is left below ``prefix``, nor the bucket if it is ours. May be cancelled at any time."""
+    """Remove everything below ``prefix``, and the bucket if the run created it.
+
+    Returns whether nothing is left. The call may be cancelled at any time.
+    """
     below = f"prefix={quote(prefix, safe='')}"
 
     async def abort(row: Row) -> Outcome:
@@ -42,7 +45,7 @@ async def clean(store: Store, pacer: Pacer, prefix: str, *, is_own_bucket: bool)
         is_empty &= await _remove_all(store, pacer, prefix, query, elements, id_tag, remove)
     if is_own_bucket:
         removed = await insist(store.delete_bucket)
-        return removed.is_ok or removed.reason == NO_BUCKET  # only an empty one is removed
+        return removed.is_ok or removed.reason == NO_BUCKET  # only an empty bucket can be removed
     return is_empty
 
 
@@ -50,9 +53,9 @@ async def _remove_all(
     store: Store, pacer: Pacer, prefix: str, query: str, elements: tuple[str, ...], id_tag: str,
     remove: Callable[[Row], Awaitable[Outcome]],
 ) -> bool:  # fmt: skip
-    """Page by page until none is left. False if the store does not list them, or a few pages long nothing went.
+    """List and remove page by page. Returns False if listing fails or removal makes no progress.
 
-    Some stores ignore ``prefix``: what is not below it is somebody's.
+    Some stores ignore ``prefix``, so each key is checked: other keys are not ours to delete.
     """
     before: set[Row] = set()
     useless = 0
@@ -60,7 +63,7 @@ async def _remove_all(
         await pacer.turn()
         page = await insist(partial(store.look, query))
         if page.fate is Fate.UNSUPPORTED:
-            return True  # then there are none
+            return True  # a store without this feature has nothing to remove
         if not page.is_ok:
             return False
         rows = {
@@ -82,7 +85,7 @@ async def _remove_all(
 async def _remove(
     pacer: Pacer, rows: set[Row], remove: Callable[[Row], Awaitable[Outcome]]
 ) -> bool:
-    """False where the store has fallen silent."""
+    """Remove ``rows``. Returns False if the store has stopped responding."""
     silent = 0
     for row in sorted(rows):
         await pacer.turn()

@@ -1,7 +1,7 @@
-"""One keep-alive connection that signs and sends requests and reads whole answers.
+"""A keep-alive HTTP connection that signs requests with SigV4 and reads complete responses.
 
-The signer (SigV4: sig-v4-header-based-auth) shares nothing with the one of SOS's server, so that both cannot share a
-mistake. Retries are off: every attempt is one operation of a history.
+The signer shares no code with the SOS server, so that the two cannot share a bug. The client never
+retries, because every attempt is one operation of a history.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from urllib.parse import quote
 EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 UNSIGNED = "UNSIGNED-PAYLOAD"
 _HEAD_BYTES_MAX = 256 * 1024
-_DEFAULT_PORTS = {False: 80, True: 443}  # not named in the Host header, by whether TLS is spoken
+_DEFAULT_PORTS = {False: 80, True: 443}  # by whether TLS is used; omitted from the Host header
 
 
 class ConnectionLost(Exception):
-    """``sent``: whether a byte of the request may have left; if not, the operation certainly had no effect."""
+    """The connection failed. If ``sent`` is false, the request certainly had no effect."""
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)
@@ -33,7 +33,7 @@ class ConnectionLost(Exception):
 
 
 class Garbled(ConnectionLost):
-    """The answer was no HTTP."""
+    """The response was not valid HTTP."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +46,7 @@ class Credentials:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """``body`` is empty where it was asked to be only counted (``body_bytes`` tells its length)."""
+    """A response. With ``keep_body=False``, ``body`` is empty and only ``body_bytes`` is set."""
 
     status: int
     headers: dict[str, str]
@@ -63,7 +63,7 @@ def _signing_key(secret: str, date: str, region: str) -> bytes:
 
 
 def encode_key(key: str) -> str:
-    """A key as it stands in a request path."""
+    """Percent-encode a key for a request path."""
     return quote(key, safe="/-_.~")
 
 
@@ -85,7 +85,10 @@ def signed_head(
     payload: str = EMPTY_SHA256,
     content_length: int | None = None,
 ) -> bytes:
-    """Request line and headers, signed. ``path`` and ``query`` are percent-encoded; header names lower-case."""
+    """Return the signed request line and headers.
+
+    ``path`` and ``query`` must be percent-encoded, and header names must be in lower case.
+    """
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     date = stamp[:8]
     signed = [("host", host), ("x-amz-content-sha256", payload), ("x-amz-date", stamp), *headers]
@@ -113,7 +116,7 @@ def signed_head(
 
 
 class _Chunks:
-    """Takes a chunked body apart (RFC 9112, 7.1)."""
+    """Decodes a chunked body (RFC 9112, 7.1)."""
 
     def __init__(self) -> None:
         self.body = bytearray()
@@ -121,7 +124,7 @@ class _Chunks:
         self._waiting = bytearray()
 
     def feed(self, data: bytes) -> None:
-        """Raises: ValueError where a size is none."""
+        """Consume ``data``. Raises: ValueError, for an invalid chunk size."""
         self._waiting += data
         while not self.is_done:
             end = self._waiting.find(b"\r\n")
@@ -139,7 +142,7 @@ class _Chunks:
 
 
 class Connection(asyncio.Protocol):
-    """One request at a time over one socket; reconnects on the next request after a loss."""
+    """Sends one request at a time. After a lost connection, the next request reconnects."""
 
     def __init__(
         self,
@@ -152,7 +155,7 @@ class Connection(asyncio.Protocol):
         answer_bytes_max: float = inf,
     ) -> None:
         self._address = (host, port)
-        self._answer_bytes_max = answer_bytes_max  # of one that is kept
+        self._answer_bytes_max = answer_bytes_max  # applies only if the body is kept
         self._answer_bytes = 0
         self._tls = tls
         name = f"[{host}]" if ":" in host else host
@@ -166,7 +169,7 @@ class Connection(asyncio.Protocol):
         self._chunks: _Chunks | None = None
         self._received = 0
         self._keep_body = True
-        self._keeps = True  # the other side keeps the connection open unless it says something else
+        self._keeps = True  # whether keep-alive is the default for the response's HTTP version
         self._bodiless = False
         self._writable: asyncio.Event = asyncio.Event()
         self._writable.set()
@@ -174,7 +177,7 @@ class Connection(asyncio.Protocol):
 
     # --- asyncio.Protocol ---
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
 
     def pause_writing(self) -> None:
         self._writable.clear()
@@ -220,7 +223,7 @@ class Connection(asyncio.Protocol):
             self._finish(length)
 
     def _finish(self, length: int) -> None:
-        """The answer is whole."""
+        """Deliver the complete response."""
         assert self._head is not None
         status, headers, _ = self._head
         is_kept = headers.get("connection", "keep-alive" if self._keeps else "close").lower()
@@ -282,7 +285,7 @@ class Connection(asyncio.Protocol):
             self._waiter.set_exception(error)
 
     def close(self) -> None:
-        """Drop the socket; the next request makes a new one."""
+        """Abort the connection. The next request opens a new one."""
         if self._transport is not None:
             self._transport.abort()
             self._transport = None
@@ -301,9 +304,10 @@ class Connection(asyncio.Protocol):
         keep_body: bool = True,
         timeout_s: float = 30.0,
     ) -> Answer:
-        """Send one signed request and read its answer. Raises: ConnectionLost, TimeoutError.
+        """Send one signed request and read its response. Raises: ConnectionLost, TimeoutError.
 
-        ``repeat``: (piece, count) instead of ``body``: a body too large for memory, sent unsigned.
+        For a body that is too large for memory, pass ``repeat`` as (piece, count) instead of
+        ``body``. Such a body is sent unsigned.
         """
         loop = asyncio.get_running_loop()
         if self._transport is None:
@@ -355,6 +359,6 @@ class Connection(asyncio.Protocol):
         self._transport.write(head)
         for piece in pieces:
             if self._transport is None:
-                return  # the waiter holds the reason, or an early answer
+                return  # the waiter has the error, or an early response
             self._transport.write(piece)
             await self._writable.wait()

@@ -1,4 +1,4 @@
-"""A small disk of its own for one directory, which can be filled to the last byte."""
+"""Mounts a small tmpfs on a directory and fills it, to simulate a full disk."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ _FILLER = "not-ours"
 
 
 def enter_private_mounts() -> None:
-    """From now on this process and its children see mounts that nobody else sees, and that end with them.
+    """Enter a private mount namespace, whose mounts end with this process and its children.
 
-    Without root in a user namespace of its own: call it before there is a second thread. Raises: OSError.
+    Without root privileges this also enters a user namespace, so call it before a second thread
+    starts. Raises: OSError.
     """
     user, group = os.getuid(), os.getgid()
     if _libc().unshare(_CLONE_NEWNS) != 0:
@@ -27,18 +28,18 @@ def enter_private_mounts() -> None:
 
 
 def mount_small_disk(directory: Path, size_bytes: int) -> None:
-    """A tmpfs at ``directory``. Raises: OSError."""
+    """Mount a tmpfs on ``directory``. Raises: OSError."""
     options = f"size={size_bytes},mode=0700".encode()
     _check(_libc().mount(b"tmpfs", os.fsencode(directory), b"tmpfs", 0, options))
 
 
 def unmount(directory: Path) -> None:
-    """Raises: OSError."""
+    """Detach the mount on ``directory``. Raises: OSError."""
     _check(_libc().umount2(os.fsencode(directory), _MNT_DETACH))
 
 
 def fill(directory: Path) -> None:
-    """Leave no free byte: a foreign file takes them all."""
+    """Use up all free space with a filler file."""
     with (directory / _FILLER).open("ab", buffering=0) as file:
         for size in (1 << 20, 1 << 12, 1):
             block = bytes(size)
@@ -50,7 +51,7 @@ def fill(directory: Path) -> None:
 
 
 def is_full(directory: Path) -> bool:
-    """Whether not even a byte can be written."""
+    """Whether even a single byte cannot be written."""
     probe = directory / f"{_FILLER}-probe"
     try:
         probe.write_bytes(b"x")
@@ -62,7 +63,7 @@ def is_full(directory: Path) -> bool:
 
 
 def free(directory: Path) -> None:
-    """Give back what ``fill`` took, for good: a power cut right after it would bring the file back."""
+    """Delete the filler file durably, so that a simulated power cut does not bring it back."""
     filler = directory / _FILLER
     if not filler.exists():
         return

@@ -1,4 +1,4 @@
-"""A violation as a person reads it: who did what when, what was answered, what would have been right."""
+"""Explains a violation: the operations, their responses, and the responses that were allowed."""
 
 from __future__ import annotations
 
@@ -36,7 +36,9 @@ _ANSWERS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line:
-    """One op. Times in seconds since the first; ``stop`` is None where no answer came."""
+    """One operation. Times are seconds since the first call. ``stop`` is None without a
+    response.
+    """
 
     start: float
     stop: float | None
@@ -50,14 +52,14 @@ class Line:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Story:
-    """``summary``: one sentence; ``lines`` in the order of their calls."""
+    """A violation in words: a short summary, and the operations in call order."""
 
     summary: str
     lines: tuple[Line, ...]
 
 
 def tell(finding: Finding) -> Story:
-    """The finding in words. Values are called A, B ... in the order in which they were written."""
+    """Describe a finding. Values are named A, B, ... in the order in which they were written."""
     violation = finding.violation
     names = _Names(violation.ops)
     begin = min(op.called for op in violation.ops)
@@ -69,7 +71,7 @@ def tell(finding: Finding) -> Story:
             who=op.client,
             through=op.node.removeprefix("http://").removeprefix("https://"),
             what=_what(op, names),
-            answer=_told(finding, names) if op is culprit else _answer(op, names),
+            answer=_culprit_response(finding, names) if op is culprit else _answer(op, names),
             is_culprit=op is culprit,
             is_read=op.kind in READS,
         )
@@ -81,9 +83,12 @@ def tell(finding: Finding) -> Story:
 
 def _summary(finding: Finding, names: _Names) -> str:
     violation, culprit = finding.violation, finding.violation.culprit
-    text = f"{culprit.client.capitalize()} asked {_what(culprit, names)} and was told: {_told(finding, names)}."
+    request, response = _what(culprit, names), _culprit_response(finding, names)
+    text = f"{culprit.client.capitalize()} asked {request} and was told: {response}."
     if violation.right:
-        right = [names.translate(_in_words(culprit, one, names)) for one in violation.right[:3]]
+        right = [
+            names.translate(_describe_response(culprit, one, names)) for one in violation.right[:3]
+        ]
         text += f" Right would have been: {' or '.join(right)}."
     others = [op for op in violation.ops if op is not culprit and op.kind not in READS]
     last = max(others, key=lambda op: op.returned or op.called, default=None)
@@ -94,12 +99,12 @@ def _summary(finding: Finding, names: _Names) -> str:
     return text
 
 
-def _told(finding: Finding, names: _Names) -> str:
+def _culprit_response(finding: Finding, names: _Names) -> str:
     return names.translate(finding.note) or _answer(finding.violation.culprit, names)
 
 
 class _Names:
-    """Letters for values, and short names for keys."""
+    """Assigns letters to values, and shortens keys."""
 
     def __init__(self, ops: Sequence[Op]) -> None:
         written = dict.fromkeys(
@@ -111,11 +116,11 @@ class _Names:
         return "nothing" if value is None else self._letters.get(value, value)
 
     def key(self, key: str) -> str:
-        """The last piece: what is before it is the same for all keys of a history."""
+        """Return the last path segment. All keys of a history share the rest."""
         return key.rpartition("/")[2]
 
     def translate(self, text: str) -> str:
-        """``text`` with letters in place of the values in it."""
+        """Replace the values in ``text`` with their letters."""
         return " ".join(self._letters.get(word, word) for word in text.split(" "))
 
 
@@ -152,10 +157,12 @@ def _condition(condition: str, names: _Names) -> str:
 def _answer(op: Op, names: _Names) -> str:
     if op.returned is None:
         return "no answer"
-    return _in_words(op, op.listed if op.kind in (Kind.LIST, Kind.PARTS) else op.answer, names)
+    return _describe_response(
+        op, op.listed if op.kind in (Kind.LIST, Kind.PARTS) else op.answer, names
+    )
 
 
-def _in_words(op: Op, answer: Answer | Mapping[str, str], names: _Names) -> str:
+def _describe_response(op: Op, answer: Answer | Mapping[str, str], names: _Names) -> str:
     if op.kind in (Kind.LIST, Kind.PARTS):
         if not isinstance(answer, Mapping):
             return _ANSWERS["404"]

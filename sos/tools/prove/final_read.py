@@ -1,4 +1,4 @@
-"""The last look: what every endpoint shows of a few keys when nobody writes any more."""
+"""The final read: reads the keys of a cell through every endpoint after all writes have ended."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ from sos.tools.prove.workload import Client
 
 
 async def take_last_look(
-    lookers: Sequence[Client], cell: Cell, *, seconds_max: float, pause_s: float
+    readers: Sequence[Client], cell: Cell, *, seconds_max: float, pause_s: float
 ) -> None:
-    """Read all keys through each of ``lookers``; once more after ``pause_s`` if some are lost or cannot be read.
+    """Read every key through each of ``readers``, and repeat after ``pause_s`` if data seems lost.
 
-    ``seconds_max``: for one looker, where its endpoint has trouble.
+    ``seconds_max`` bounds the retries of one reader whose endpoint is failing.
     """
     keys = sorted({op.key for op in cell.ops if op.key in cell.keys})
-    await asyncio.gather(*(_look(one, cell, keys, seconds_max) for one in lookers))
+    await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
     if await asyncio.to_thread(_is_something_lost, cell):
         cell.wake()
         await asyncio.sleep(pause_s)
-        await asyncio.gather(*(_look(one, cell, keys, seconds_max) for one in lookers))
+        await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
 
 
-async def _look(looker: Client, cell: Cell, keys: Iterable[str], seconds_max: float) -> None:
-    """Until it was told of each; a key that has trouble waits for the others."""
+async def _read_keys(reader: Client, cell: Cell, keys: Iterable[str], seconds_max: float) -> None:
+    """Read each key until it gets a definite response. A failing key moves to the end."""
     end = time.monotonic() + seconds_max
     left = deque(keys)
     while left:
         is_over = time.monotonic() > end
-        outcome = await looker.get(cell, left[0], at_rest=True)
+        outcome = await reader.get(cell, left[0], at_rest=True)
         if outcome.fate is Fate.TOLD:
             left.popleft()
         elif is_over:
@@ -44,7 +44,9 @@ async def _look(looker: Client, cell: Cell, keys: Iterable[str], seconds_max: fl
 
 
 def _is_something_lost(cell: Cell) -> bool:
-    """As far as the last look can tell, and no refused write explains it. What cannot be read may be."""
+    """Whether a key is unreadable, or the final read shows a loss that no refused write
+    explains.
+    """
     if cell.unread() or any(cell.lost_with_bucket()) or any(cell.lost_copies()):
         return True
     history = cell.history()

@@ -1,4 +1,4 @@
-"""What a client did and saw, one value per HTTP attempt. Pure."""
+"""The operations of a history: one record per HTTP attempt. Pure."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from enum import Enum
 
 ANY = "*"  # If-Match: *
 NONE = "none"  # If-None-Match: *
-UNMET = "unmet"  # an answer: If-Match does not hold, be it for another object or for none
-UNSEEN = "unseen"  # an answer to COPY: it was made, but nobody ever saw of what
+UNMET = "unmet"  # a response: If-Match failed, for a different or a missing object
+UNSEEN = "unseen"  # a response to COPY: it succeeded, but no client saw the copied value
 
 
 class Kind(Enum):
@@ -34,14 +34,20 @@ WRITES = frozenset(Kind) - READS
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Op:
-    """One attempt. ``returned is None``: outcome unknown; it may take effect any time after ``called``, or never.
+    """One attempt of an operation.
 
-    ``value`` is unique per write and stands for ETag and body. ``answer``: "ok", "412", "404", "400" or ``UNMET`` for writes; the
-    value (None: 404) for GET, HEAD and COPY. ``listed`` holds key -> value for LIST over ``keys``, and part name ->
-    value for PARTS over ``upload`` (None: 404). A definite failure is left out of a history: its value then shows as
-    impossible if anybody ever reads it. ``position`` is (log index, place in the entry) where the server says the
-    answer stands. ``parts`` are the (number, value) that a COMPLETE names. ``choices``: a PUT wrote one of these values,
-    and nobody knows which.
+    If ``returned`` is None, the outcome is unknown: the operation may take effect at any time after
+    ``called``, or never. A definite failure is left out of the history, so a read of its value
+    shows up as a violation.
+
+    - ``value`` is unique per write, and stands for both the ETag and the body.
+    - ``answer`` is "ok", "412", "404", "400" or ``UNMET`` for a write. For GET, HEAD and COPY it is
+      the value, or None for a 404.
+    - ``listed`` maps key to value for a LIST over ``keys``. For PARTS it maps the part names of
+      ``upload`` to values, or is None for a 404.
+    - ``position`` is the (log index, offset in the entry) that the server reports for the response.
+    - ``parts`` are the (number, value) pairs that a COMPLETE names.
+    - ``choices`` are the candidates of a PUT whose written value is unknown.
     """
 
     id: int
@@ -61,13 +67,13 @@ class Op:
     parts: tuple[tuple[int, str], ...] = ()
     choices: tuple[str, ...] = ()
     client: str = ""
-    at_rest: bool = False  # read when nobody had written for a while
-    is_absent_ok: bool = False  # a conditional DELETE may also succeed where there is no object
-    # Perhaps not the store's own answer: counts only where no other contradicts it.
+    at_rest: bool = False  # a final read, made after all writes had ended
+    is_absent_ok: bool = False  # a conditional DELETE may also succeed on a missing object
+    # The response may have come from a proxy, so it counts only if no other contradicts it.
     is_doubtful: bool = False
 
     def touched(self) -> tuple[str, ...]:
-        """The registers that this op reads or writes: keys, uploads and their parts."""
+        """Return the registers that the operation reads or writes: keys, uploads and parts."""
         match self.kind:
             case Kind.LIST:
                 return self.keys
@@ -86,12 +92,14 @@ class Op:
 
 
 def part_name(upload: str, number: int) -> str:
-    """The register of one part: what a PART has as its key, and a PARTS among its keys."""
+    """Return the register of a part. It is the ``key`` of a PART, and in the ``keys`` of a
+    PARTS.
+    """
     return f"{upload}#{number}"
 
 
 def values_of(key: str, ops: Collection[Op]) -> set[str]:
-    """All that ``key`` may ever have had, also by copies of copies."""
+    """Return every value that ``key`` may have held, following chains of copies."""
     keys, found = {key}, 0
     while len(keys) > found:
         found = len(keys)
@@ -100,7 +108,10 @@ def values_of(key: str, ops: Collection[Op]) -> set[str]:
 
 
 def groups(ops: Iterable[Op]) -> Iterator[list[Op]]:
-    """Ops that share keys, transitively: a history is linearizable exactly if each group is (locality)."""
+    """Partition the operations into groups that share no register.
+
+    Linearizability is local: a history is linearizable exactly if each group is.
+    """
     parent: dict[str, str] = {}
 
     def find(key: str) -> str:
@@ -122,5 +133,5 @@ def groups(ops: Iterable[Op]) -> Iterator[list[Op]]:
 
 
 def to_json(op: Op) -> str:
-    """One line, so that a history can be kept and judged again."""
+    """Serialize an operation as one line, so that a history can be stored and checked again."""
     return json.dumps({**asdict(op), "kind": op.kind.value})

@@ -1,4 +1,4 @@
-"""The report as JSON, for scripts."""
+"""Renders the report as JSON, for scripts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from sos.tools.prove.verdict import Ruling
 
 
 def to_document(report: Report) -> str:
-    """One object; ``properties`` in the order of the printed table."""
+    """Return one JSON object, with ``properties`` in the order of the printed table."""
     document = {
         "verdict": report.verdict.value,
         "endpoints": report.endpoints,

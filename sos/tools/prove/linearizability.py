@@ -1,6 +1,7 @@
-"""Per-key linearizability of S3 histories: just-in-time linearization with configuration sets. Pure.
+"""Checks S3 histories for linearizability, by just-in-time linearization. Pure.
 
-Wing and Gong 1993; Lowe 2017, "Testing for linearizability". It believes no number of the server's.
+See Wing and Gong 1993, and Lowe 2017, "Testing for linearizability". The checker does not rely on
+any position or timestamp that the server reports.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ _SOME = "\0some value that nobody saw"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """``violations``: group and the op that no order explains. ``undecided`` counts as a failure of the load."""
+    """The result of a check.
+
+    Each violation is a group with the operation that no linearization explains. An ``undecided``
+    group counts as a failure of the workload.
+    """
 
     groups: int
     violations: list[tuple[list[Op], Op]]
@@ -34,11 +39,11 @@ class Report:
 
 
 class Undecided(Exception):
-    """Too many orders are possible to try them all."""
+    """The search gave up, because there are too many possible orders."""
 
 
 def check(ops: Iterable[Op]) -> Report:
-    """Judge a whole history, group by group."""
+    """Check a whole history, group by group."""
     violations: list[tuple[list[Op], Op]] = []
     undecided: list[list[Op]] = []
     count = 0
@@ -57,9 +62,11 @@ def check(ops: Iterable[Op]) -> Report:
 def find_culprit(
     group: list[Op], *, expansions_max: int = EXPANSIONS_MAX, is_start_known: bool = True
 ) -> Op | None:
-    """The first op, by its return, that no order explains; None if the group is linearizable. Raises: Undecided.
+    """Return the first operation to return that no linearization explains, or None.
 
-    At the start everything is absent, or, where that is not known, anything at all.
+    All registers start empty, or with arbitrary values if ``is_start_known`` is false.
+
+    Raises: Undecided.
     """
     ops = _prune(group)
     registers = sorted({name for op in ops for name in op.touched()})
@@ -73,7 +80,7 @@ def find_culprit(
 
 
 def _possible_values(ops: Iterable[Op], register: str) -> list[str | None]:
-    """What ``register`` may hold, as far as any of ``ops`` could tell."""
+    """Return the initial values of ``register`` that ``ops`` can distinguish."""
     named: dict[str | None, None] = {None: None, _SOME: None, COMPLETED: None}
     for op in ops:
         if register in op.touched():
@@ -83,7 +90,7 @@ def _possible_values(ops: Iterable[Op], register: str) -> list[str | None]:
 
 
 def explain(group: list[Op], culprit: Op, *, context: int = 20) -> str:
-    """The culprit and what happened around it on its keys, as a person reads it."""
+    """Format the culprit and the operations around it as text."""
     ordered = sorted(group, key=lambda op: op.called)
     at = ordered.index(culprit)
     rows = []
@@ -99,7 +106,7 @@ def explain(group: list[Op], culprit: Op, *, context: int = 20) -> str:
 
 
 def noticed_values(ops: Iterable[Op]) -> set[str]:
-    """Values that an answer or a condition names."""
+    """Return the values that appear in a response or a condition."""
     noticed: set[str | None] = set()
     for op in ops:
         noticed.add(op.condition)
@@ -112,10 +119,11 @@ def noticed_values(ops: Iterable[Op]) -> set[str]:
 
 
 def _prune(ops: list[Op]) -> list[Op]:
-    """Drop what says nothing: unknown reads, and unknown writes whose value nobody can have noticed.
+    """Drop reads with an unknown outcome, and such writes if no client observed their value.
 
-    A 412, ``If-Match: *`` or a copy of something saw "some other value", and any unknown write may explain it. Then the unnoticed ones stay,
-    but as equals: whoever needs one takes the earliest, which keeps n of them from being 2^n choices.
+    A 412, an ``If-Match: *`` or a copy of an unseen value observes that some value exists, and any
+    unknown write may explain that. In that case the unobserved writes stay, but become
+    interchangeable. The search always takes the earliest, so n of them do not make 2^n choices.
     """
     noticed = noticed_values(ops)
     is_some_noticed = any(
@@ -146,7 +154,7 @@ def _twin_name(op: Op) -> str:
 
 
 def steps_for(op: Op, index: Mapping[str, int]) -> tuple[Step, ...]:
-    """Most ops have one, those with choices one for each."""
+    """Return the possible state transitions of ``op``: one, or one for each of its choices."""
     if not op.choices:
         return (step_for(op, index),)
     return tuple(step_for(replace(op, value=value), index) for value in op.choices)
@@ -154,11 +162,15 @@ def steps_for(op: Op, index: Mapping[str, int]) -> tuple[Step, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Walk calls and returns in time; when an op returns, extend every configuration until that op is in it.
+    """Processes calls and returns in time order, keeping every configuration that is possible.
 
-    A configuration is (state, bits of pending certain ops already placed, bits of unknown ops already spent).
-    Two cuts keep the sets small: an op that cannot change the state is placed as soon as it fits; of two
-    configurations equal but for the unknown ops spent, the one that spent fewer is the better.
+    A configuration is (state, bit set of linearized pending operations, bit set of used operations
+    with an unknown outcome). When an operation returns, each configuration is extended until it
+    includes that operation.
+
+    Two rules keep the sets small. An operation that cannot change the state is linearized as soon
+    as it fits. Of two configurations that differ only in the used unknown operations, the one that
+    used a subset dominates.
     """
 
     ops: list[Op]
@@ -168,10 +180,10 @@ class _Search:
     certain: dict[int, int] = field(default_factory=dict)
     unknown: dict[int, int] = field(default_factory=dict)
     steps: list[tuple[Step, ...]] = field(default_factory=list)
-    twins: list[str] = field(default_factory=list)  # equal names: ops that can stand for each other
+    twins: list[str] = field(default_factory=list)  # interchangeable operations share a name
 
     def run(self, starts: list[State]) -> Op | None:
-        """The first op that no order explains, or None. Raises: Undecided."""
+        """Return the first operation that no order explains, or None. Raises: Undecided."""
         index = {name: at for at, name in enumerate(self.registers)}
         self.steps = [steps_for(op, index) for op in self.ops]
         self.twins = [_twin_name(op) for op in self.ops]
@@ -209,7 +221,7 @@ class _Search:
     def _place(
         self, configurations: list[tuple[State, int, int]], bit: int
     ) -> list[tuple[State, int, int]]:
-        """Every configuration reachable from these that holds the op of ``bit``."""
+        """Return the reachable configurations that include the operation of ``bit``."""
         best: dict[tuple[State, int], list[int]] = {}
         done: dict[tuple[State, int], list[int]] = {}
         queue: deque[tuple[State, int, int]] = deque()
@@ -253,7 +265,10 @@ class _Search:
         ]
 
     def _choices(self, spent: int) -> list[tuple[int, int]]:
-        """The unknown ops that may take effect next; of equal ones the earliest (dicts keep the order of calls)."""
+        """Return the unknown operations that may take effect next.
+
+        Of interchangeable operations, only the earliest is returned. The dict is in call order.
+        """
         choices = []
         offered: set[str] = set()
         for b, n in self.unknown.items():

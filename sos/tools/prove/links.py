@@ -1,8 +1,9 @@
-"""One TCP proxy per directed link between nodes, for cuts and stalls without root.
+"""Injects network faults without root, through one TCP proxy per directed link between nodes.
 
-Peer addresses are configuration, so every node dials its peers through proxies of its own. A proxy can be silent in
-either direction (bytes wait, as with a pulled cable), late, slow, or reset what is open, and it counts what it touched: a
-fault that did not fire is not a test. It cannot lose or reorder bytes inside a living connection; neither can TCP.
+Each node is configured to dial its peers through its own proxies. A proxy can block either
+direction, add delay, limit bandwidth, or reset connections. It counts the traffic that each fault
+affected, because a fault without hits tests nothing. Like TCP, it cannot lose or reorder bytes
+within a connection.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _CHUNK: Final = 256 * 1024
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class LinkFault:
-    """In force at some valves until it is healed."""
+    """A fault that applies to some valves until it is healed."""
 
     valves: list[_Valve]
     is_silent: bool = False
@@ -36,14 +37,14 @@ class LinkFault:
         return self.touched
 
     def heal(self) -> None:
-        """What waited meanwhile is delivered late, as TCP would after a short cut."""
+        """End the fault. Blocked bytes are delivered late, as TCP does after a short outage."""
         for valve in self.valves:
             valve.remove(self)
         self.valves = []
 
 
 class _Valve:
-    """What bytes of one direction meet on their way."""
+    """Applies the active faults to one direction of a proxy."""
 
     def __init__(self) -> None:
         self._faults: list[LinkFault] = []
@@ -69,7 +70,7 @@ class _Valve:
             fault.heal()
 
     async def let_through(self, size_bytes: int) -> None:
-        """Returns when so many bytes may go on."""
+        """Wait until ``size_bytes`` may be forwarded."""
         for fault in self._faults:
             fault.touched += 1
         await self._open.wait()
@@ -81,7 +82,7 @@ class _Valve:
 
 @dataclass(slots=True)
 class LinkProxy:
-    """Forwards one listening port to ``target_port`` on loopback. Onward: from the side that dials to the target."""
+    """Forwards a port to ``target_port`` on loopback. ``onward`` is from dialer to target."""
 
     target_port: int
     port: int = 0
@@ -99,7 +100,9 @@ class LinkProxy:
         self.port = self._server.sockets[0].getsockname()[1]
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Known to ``close``, too: a connection that is being made then must not outlive the proxy."""
+        """Handle a connection in a tracked task, so that ``close`` can cancel it while it
+        connects.
+        """
         own = asyncio.current_task()
         assert own is not None
         self._tasks.add(own)
@@ -144,9 +147,9 @@ class LinkProxy:
                 sink.write(data)
                 await sink.drain()
         except OSError:
-            pass  # the other end is gone: so is this one
+            pass  # one side has closed, so both are closed below
         finally:
-            await valve.let_through(0)  # silence also hides the end of a connection
+            await valve.let_through(0)  # a partition also hides the end of a connection
             for writer in pair:
                 self._drop(writer)
 
@@ -156,7 +159,7 @@ class LinkProxy:
             writer.transport.abort()
 
     def reset(self) -> int:
-        """Every connection ends with RST; how many ends."""
+        """Reset every connection with RST, and return the number of sockets."""
         count = len(self._open)
         for writer in list(self._open):
             raw = writer.get_extra_info("socket")
@@ -172,7 +175,7 @@ class LinkProxy:
         self._is_closed = True
         if self._server is not None:
             self._server.close()
-        while self._tasks:  # one that is just joining may have begun two more
+        while self._tasks:  # a connecting task may have started two more
             tasks = list(self._tasks)
             for task in tasks:
                 task.cancel()
@@ -183,23 +186,23 @@ class LinkProxy:
 
 @dataclass(slots=True, kw_only=True)
 class Links:
-    """All directed links of a cluster: ``(from, to, service)`` with service "raft" or "blob".
+    """All directed links of a cluster, keyed by (source, target, "raft" or "blob").
 
-    Each fault is a value of its own, that overlaps others and may be healed twice; ``heal`` ends all of them.
+    Faults are independent: they may overlap, and healing one twice is harmless.
     """
 
     proxies: dict[tuple[str, str, str], LinkProxy] = field(default_factory=dict)
     _faults: list[LinkFault] = field(default_factory=list)
 
     async def add(self, source: str, target: str, service: str, target_port: int) -> int:
-        """The port that ``source`` dials to reach ``target``'s ``service``."""
+        """Start a proxy, and return the port that ``source`` dials for ``target``'s ``service``."""
         proxy = LinkProxy(target_port=target_port)
         await proxy.start()
         self.proxies[source, target, service] = proxy
         return proxy.port
 
     async def lay(self, source: str, node_ports: Mapping[str, int]) -> dict[str, str]:
-        """Proxies from ``source`` to every other node of SOS; the environment that makes it dial them."""
+        """Start proxies from ``source`` to all peers, and return the variables that select them."""
         dials = {"SOS_DIAL": ("raft", 0), "SOS_BLOB_DIAL": ("blob", 1)}
         found = {}
         for name, (service, offset) in dials.items():
@@ -219,7 +222,7 @@ class Links:
         delay_s: float = 0.0,
         bytes_s: float = 0.0,
     ) -> LinkFault:
-        """Where bytes of these directions pass, whoever dialled."""
+        """Add a fault to the traffic in these directions, whichever side opened the connection."""
         wanted = set(directions)
         valves = []
         for (source, target, _), proxy in self.proxies.items():
@@ -232,31 +235,31 @@ class Links:
         return fault
 
     def cut(self, directions: Iterable[tuple[str, str]]) -> LinkFault:
-        """Silence: bytes wait, as with a pulled cable, and no connection ends."""
+        """Block traffic without closing connections, as a pulled cable does."""
         return self._fault(directions, is_silent=True)
 
     def cut_one_way(self, source: str, target: str) -> LinkFault:
-        """No byte from ``source`` reaches ``target`` any more, whoever dialled; the way back works."""
+        """Block all traffic from ``source`` to ``target``. The opposite direction still works."""
         return self.cut([(source, target)])
 
     def isolate(self, name: str) -> LinkFault:
-        """As with a pulled cable: nothing to or from ``name``."""
+        """Block all traffic to and from ``name``."""
         ends = {(source, target) for source, target, _ in self.proxies if name in (source, target)}
         return self.cut(ends | {(target, source) for source, target in ends})
 
     def delay(
         self, directions: Iterable[tuple[str, str]], *, delay_s: float, jitter_s: float
     ) -> LinkFault:
-        """Everything arrives later. Without overtaking: a stream has no packets."""
+        """Delay all traffic. A stream cannot be reordered, so jitter only adds its mean."""
         return self._fault(directions, delay_s=delay_s + jitter_s / 2)
 
     def narrow(self, name: str, *, bytes_s: int) -> LinkFault:
-        """What ``name`` sends goes at this pace."""
+        """Limit the bandwidth of what ``name`` sends."""
         ends = {(source, target) for source, target, _ in self.proxies if source == name}
         return self._fault(ends, bytes_s=bytes_s)
 
     def reset(self, one: str, other: str) -> int:
-        """End every connection between two nodes by RST; how many ends were hit."""
+        """Reset every connection between two nodes, and return the number of sockets."""
         ways = ((one, other), (other, one))
         return sum(p.reset() for (a, b, _), p in self.proxies.items() if (a, b) in ways)
 
@@ -265,7 +268,7 @@ class Links:
             fault.heal()
 
     def hits(self) -> int:
-        """Of all faults so far."""
+        """Return the total hits of all faults so far."""
         return sum(fault.hits() for fault in self._faults)
 
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Three nodes of SOS on this machine, known by their command line and their admin port alone."""
+"""Runs three SOS nodes on this machine, using only their command line and admin port."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _LOOK_S = 0.05
 
 
 class NodeTrouble(Exception):
-    """A node is not what it should be after the time it has."""
+    """A node did not reach the expected state before the deadline."""
 
 
 @dataclass(kw_only=True)
@@ -52,12 +52,12 @@ class LocalNode:
         return self.data.with_suffix(".log")
 
     def signal(self, number: int) -> None:
-        """To every process of the node."""
+        """Send a signal to every process of the node."""
         assert self.process is not None
         signal_tree(self.process.pid, number)
 
     async def ask(self, path: str, *, timeout_s: float = _ASK_S) -> tuple[int, str]:
-        """Status code and body from the admin port; (0, "") when nobody answers."""
+        """Return the status and body of a GET on the admin port, or (0, "") without a response."""
         connection = Connection(
             "127.0.0.1", self.admin_port, Credentials(access_key="", secret_key="")
         )
@@ -73,14 +73,17 @@ class LocalNode:
         return (await self.ask("/readyz"))[0] == 200
 
     async def status(self) -> dict[str, Any]:
-        """The JSON of `sos status --json`; empty when nobody answers."""
+        """Return the node's status document, or an empty one if the node does not respond."""
         code, body = await self.ask("/status")
         document: dict[str, Any] = json.loads(body) if code == 200 else {}
         return document
 
 
 class LocalCluster:
-    """Addresses and keys are known from the start; nothing runs before ``start``. Made in the main thread."""
+    """A local cluster. Create it in the main thread.
+
+    Its addresses and keys are available at once, but nothing runs before ``start``.
+    """
 
     def __init__(self) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="sos-prove-"))
@@ -104,7 +107,7 @@ class LocalCluster:
         return tuple(replace(parse_endpoint(url, tls), refuses_by_503=True) for url in urls)
 
     def _mount_small_disk(self, node: LocalNode) -> str:
-        """Why not; empty if the node has a disk that can be filled."""
+        """Give the node a disk that can be filled. Returns "" on success, or else the reason."""
         node.data.mkdir()
         try:
             enter_private_mounts()
@@ -114,9 +117,9 @@ class LocalCluster:
         node.has_small_disk = True
         return ""
 
-    # --- life ---
+    # --- starting and stopping ---
     async def start(self) -> None:
-        """All nodes, each behind proxies of its own. Raises: NodeTrouble."""
+        """Start all nodes, each behind its own proxies. Raises: NodeTrouble."""
         ports = {node.name: node.node_port for node in self.nodes}
         for node in self.nodes:
             node.environment = await self.links.lay(node.name, ports)
@@ -124,7 +127,7 @@ class LocalCluster:
         await self.wait_ready()
 
     def start_node(self, node: LocalNode) -> None:
-        """Start it and do not wait. It ends with this process, however that ends."""
+        """Start a node without waiting for it. The node dies with this process."""
         seeds = ",".join(f"{one.name}=127.0.0.1:{one.node_port}" for one in self.nodes)
         command = [
             *(sys.executable, "-m", "sos.host.process.child", str(os.getpid()), "sos", "serve"),
@@ -136,7 +139,7 @@ class LocalCluster:
             "SOS_CLUSTER_KEY": self._cluster_key,
             "SOS_ROOT_ACCESS_KEY": self.credentials.access_key,
             "SOS_ROOT_SECRET_KEY": self.credentials.secret_key,
-            "SOS_TEST_MODE": "1",  # allows other addresses to dial
+            "SOS_TEST_MODE": "1",  # allows the dial addresses to be overridden
         }
         with node.log_path.open("ab") as log:
             node.process = subprocess.Popen(  # noqa: S603 - our own command line
@@ -145,14 +148,14 @@ class LocalCluster:
             )  # fmt: skip
 
     async def kill(self, node: LocalNode) -> None:
-        """SIGKILL; returns when it is dead."""
+        """Send SIGKILL, and wait until the process is dead."""
         assert node.process is not None
         node.process.kill()
         await asyncio.to_thread(node.process.wait)
         assert not is_alive(node.process.pid)
 
     async def stop(self) -> None:
-        """End everything and remove it. May be called at any time."""
+        """Stop all nodes and remove their files. This may be called at any time."""
         for node in self.nodes:
             if node.process is not None:
                 node.process.kill()
@@ -164,12 +167,12 @@ class LocalCluster:
 
     # --- waiting ---
     async def wait_ready(self, nodes: Sequence[LocalNode] = ()) -> None:
-        """Until each serves linearizable requests. Raises: NodeTrouble."""
+        """Wait until each node serves linearizable requests. Raises: NodeTrouble."""
         for node in nodes or self.nodes:
             await self.wait(node.is_ready, f"{node.name} to be ready", node)
 
     async def wait_in_sync(self) -> None:
-        """Until a leader calls every member in sync. Raises: NodeTrouble."""
+        """Wait until a leader reports every member as in sync. Raises: NodeTrouble."""
 
         async def all_in_sync() -> bool:
             leader = await self.leader()
@@ -180,7 +183,7 @@ class LocalCluster:
         await self.wait(all_in_sync, "all members to be in sync", self.nodes[0])
 
     async def leader(self) -> LocalNode | None:
-        """The node that calls itself leader and is ready."""
+        """Return the node that is ready and reports itself as the leader."""
         for node in self.nodes:
             status = await node.status()
             if status and status["ready"] and status["leader"] == status["node"]:
@@ -190,7 +193,7 @@ class LocalCluster:
     async def wait(
         self, condition: Callable[[], Awaitable[bool]], what: str, node: LocalNode
     ) -> None:
-        """Raises: NodeTrouble at the deadline, with the end of the node's log."""
+        """Wait for ``condition``. Raises: NodeTrouble, with the last line of the node's log."""
         end = time.monotonic() + _READY_S
         while not await condition():
             if time.monotonic() > end:

@@ -1,4 +1,4 @@
-"""The shortest history that still shows a violation, and what would have been right."""
+"""Shrinks a violation to a short history, and computes the responses that were allowed."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from sos.tools.prove.history import NONE, READS, Kind, Op
 from sos.tools.prove.linearizability import Undecided, find_culprit, noticed_values
 from sos.tools.prove.model import changes_nothing
 
-# A try that needs more than this counts as "no violation": the result is longer, never wrong.
+# A search that exceeds this counts as "no violation". The result is then longer, but never wrong.
 _EXPANSIONS_MAX = 800
-_PARTS_MAX = 3_000  # of one size, tried one by one
-_ANSWERS_MAX = 81  # of a LIST: three values of four keys
+_PARTS_MAX = 3_000  # subsets of one size to try exhaustively
+_ANSWERS_MAX = 81  # candidate responses of a LIST: three values for each of four keys
 _UNCONDITIONAL = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.DELETE}
 
 Answer = str | dict[str, str] | None
@@ -22,7 +22,10 @@ Answer = str | dict[str, str] | None
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Violation:
-    """``ops`` by the time of their calls; no order of them explains what ``culprit`` was told. ``right``: what it may be told."""
+    """Operations, in call order, that no linearization explains.
+
+    ``right`` lists the responses that ``culprit`` could correctly have received.
+    """
 
     ops: tuple[Op, ...]
     culprit: Op
@@ -30,13 +33,16 @@ class Violation:
 
 
 def shortest(group: list[Op], *, is_thorough: bool = False) -> Violation | None:
-    """A small part of ``group`` that no order explains; None if the group is linearizable. Raises: Undecided.
+    """Return a minimal subset of ``group`` that is not linearizable, or None if ``group`` is.
 
-    No op can be left out of it; ``is_thorough`` looks for another one that is smaller, which may take seconds.
+    No operation can be removed from the result. ``is_thorough`` also searches for a different,
+    smaller subset, which may take seconds.
 
-    Leaving out what one client saw is always fair. Leaving out a write is not: a value would come from nowhere. So a
-    write that is left out counts as one that may have taken effect at any time or never, which allows more histories,
-    never fewer; it is shown all the same where an answer names its value.
+    Removing a read is always sound. Removing a write is not, because its value would have no
+    origin. A removed write is therefore treated as having an unknown outcome, which can only allow
+    more histories. It is still shown if a response contains its value.
+
+    Raises: Undecided.
     """
     culprit = find_culprit(group)
     if culprit is None:
@@ -49,7 +55,7 @@ def shortest(group: list[Op], *, is_thorough: bool = False) -> Violation | None:
 
 
 def _single(group: list[Op]) -> list[Op]:
-    """An answer that is impossible whatever else was done, with the writes that it names; empty without one."""
+    """Return a response that is impossible on its own, with the writes that it names, or []."""
     answered = [op for op in group if op.returned is not None]
     whole = _History(answered, [op for op in group if op.returned is None], is_start_known=True)
     found = next((op for op in answered if whole.is_violated([op])), None)
@@ -57,13 +63,13 @@ def _single(group: list[Op]) -> list[Op]:
 
 
 def _small(group: list[Op], culprit: Op) -> list[Op]:
-    """What is left when no op can be left out any more, up to the answer that nothing explains."""
+    """Reduce the history up to the return of ``culprit`` until no operation can be removed."""
     assert culprit.returned is not None
     seen = [op for op in group if op.called <= culprit.returned]
     certain = [op for op in seen if op.returned is not None and op.returned <= culprit.returned]
     late = [op for op in seen if op.returned is None or op.returned > culprit.returned]
     history = _last_part(sorted(certain, key=lambda op: op.called), late)
-    # Reads go first: a write whose value is named is shown in any case.
+    # Reads are removed first, because a write whose value is observed is shown in any case.
     oldest_first = sorted(history.certain, key=lambda op: (_may_write(op), op.called))
     newest_first = sorted(history.certain, key=lambda op: (_may_write(op), -op.called))
     tries = [_reduce(history, oldest_first), _reduce(history, newest_first)]
@@ -71,31 +77,34 @@ def _small(group: list[Op], culprit: Op) -> list[Op]:
 
 
 class _History:
-    """``late``: ops that were still under way when it ended."""
+    """A section of a history. ``late`` are the operations still in flight at its end."""
 
     def __init__(self, certain: Sequence[Op], late: Sequence[Op], *, is_start_known: bool) -> None:
         self.certain = certain
         self._late = late
         self.is_start_known = is_start_known
-        self._doubts = {id(op): _doubt(op) for op in (*late, *certain) if _may_write(op)}
+        self._unknown_writes = {
+            id(op): _as_unknown(op) for op in (*late, *certain) if _may_write(op)
+        }
 
     def is_violated(self, kept: Sequence[Op]) -> bool:
-        """Whether ``kept`` alone is impossible, with all other writes in doubt."""
+        """Whether ``kept`` is impossible even if all other writes have an unknown outcome."""
         ids = {id(op) for op in kept}
-        doubts = [doubt for one, doubt in self._doubts.items() if one not in ids]
+        doubts = [doubt for one, doubt in self._unknown_writes.items() if one not in ids]
         return _find([*kept, *doubts], is_start_known=self.is_start_known) is not None
 
     def since(self, begin: float) -> _History:
-        """Without the ops that were over by ``begin``, and so from any state."""
+        """Drop the operations that returned before ``begin``, and allow any initial state."""
         certain = [op for op in self.certain if op.returned is None or op.returned >= begin]
         return _History(certain, self._late, is_start_known=False)
 
 
 def _last_part(certain: list[Op], late: list[Op]) -> _History:
-    """A short end of the history that is impossible whatever was before; all of it if there is none.
+    """Return a short suffix that is impossible from any initial state, or else the whole history.
 
-    A longer end allows less, so doubling finds one, and short ones cost the least to try. It is taken twice as long as
-    it must be: the reader is better served by a write than by what somebody read of it.
+    A longer suffix allows fewer orders, so doubling finds one, and short suffixes are cheapest to
+    check. The result is twice as long as necessary, because a write explains more to the reader
+    than a later read of its value.
     """
     size = 1
     while size < 2 * len(certain):
@@ -108,7 +117,7 @@ def _last_part(certain: list[Op], late: list[Op]) -> _History:
 
 
 def _end_of(certain: list[Op], late: list[Op], size: int) -> _History:
-    """The last ``size`` ops; those under way when the first of them began are in doubt."""
+    """Return the last ``size`` operations. Those in flight at their start have unknown outcomes."""
     last = certain[-size:]
     begin = last[0].called
     under_way = [op for op in certain[:-size] if op.returned is None or op.returned >= begin]
@@ -116,7 +125,7 @@ def _end_of(certain: list[Op], late: list[Op], size: int) -> _History:
 
 
 def _reduce(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
-    """What is left of ``kept`` when no op can be left out any more; those named first go first."""
+    """Remove operations from ``kept``, earlier ones first, while the violation remains."""
     size = max(1, len(kept) // 2)
     while True:
         at, is_smaller = 0, False
@@ -132,7 +141,7 @@ def _reduce(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
 
 
 def _without_past(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
-    """Without the first ops, where the others are impossible from any state: those only said that they were over by then."""
+    """Drop the leading operations, if the rest is impossible from any initial state."""
     ops = sorted(kept, key=lambda op: op.called)
     ends = (ops[at:] for at in range(len(ops) - 1, 0, -1))
     return next((end for end in ends if history.since(end[0].called).is_violated(end)), kept)
@@ -149,8 +158,8 @@ def _may_write(op: Op) -> bool:
     return op.kind not in READS and not changes_nothing(op)
 
 
-def _doubt(op: Op) -> Op:
-    """The same write, perhaps: at any time after its call, whatever its condition, or never."""
+def _as_unknown(op: Op) -> Op:
+    """Return ``op`` as an unconditional write with an unknown outcome."""
     kind = _UNCONDITIONAL.get(op.kind, op.kind)
     return replace(
         op, kind=kind, condition="" if kind is not op.kind else op.condition, returned=None
@@ -158,7 +167,7 @@ def _doubt(op: Op) -> Op:
 
 
 def _fewer(group: list[Op], found: list[Op]) -> list[Op]:
-    """Something shorter than ``found``, by trying all small parts of the history as far as there are not too many."""
+    """Search all small subsets for one shorter than ``found``, while their number is bounded."""
     answered = [op for op in group if op.returned is not None]
     late = [op for op in group if op.returned is None]
     whole = _History(answered, late, is_start_known=True)
@@ -175,7 +184,10 @@ def _fewer(group: list[Op], found: list[Op]) -> list[Op]:
 
 
 def _shown(kept: Sequence[Op], group: list[Op]) -> list[Op]:
-    """``kept``, the writes of the values that it names, and one where an answer only says that there is something."""
+    """Return ``kept`` and the writes that it observed.
+
+    For a failed If-None-Match, which observes only that an object exists, add the preceding write.
+    """
     named = noticed_values(kept)
     ids = {id(op) for op in kept}
     for op in kept:
@@ -187,7 +199,7 @@ def _shown(kept: Sequence[Op], group: list[Op]) -> list[Op]:
             ]
             ids |= {id(one) for one in sorted(before, key=lambda one: one.returned or 0.0)[-1:]}
     keys = {key for op in kept for key in op.touched()}
-    for value in named:  # copies write one value to many keys
+    for value in named:  # copies can write one value to many keys
         writes = [op for op in group if op.value == value and op.kind not in READS]
         ids.update(map(id, [op for op in writes if op.key in keys] or writes))
     return sorted((op for op in group if id(op) in ids), key=lambda op: op.called)
@@ -203,7 +215,7 @@ def _culprit_of(ops: list[Op]) -> Op | None:
 
 
 def _right_answers(ops: list[Op], culprit: Op) -> Iterator[Answer]:
-    """Every answer to ``culprit`` that some order of ``ops`` explains."""
+    """Yield every response to ``culprit`` that some order of ``ops`` explains."""
     for answer in _possible_answers(ops, culprit):
         if isinstance(answer, dict):
             other = replace(culprit, listed=answer)

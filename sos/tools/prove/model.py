@@ -1,4 +1,4 @@
-"""What S3 may answer in which state: registers with compare-and-swap, and uploads that close once. Pure."""
+"""The sequential model of S3: compare-and-swap registers, and uploads that close once. Pure."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ from collections.abc import Callable, Mapping
 from sos.tools.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op, part_name
 
 State = tuple[str | None, ...]
-Step = Callable[[State], State | None]  # None: the op cannot stand here
+Step = Callable[[State], State | None]  # returns None if the operation is impossible in the state
 
 REFUSALS = frozenset({"412", "404", "400", UNMET})
-COMPLETED = "completed"  # an upload's register; None: open
+COMPLETED = "completed"  # the value of an upload's register, which is None while it is open
 _ABORTED = "aborted"
 
 
 def verdict(condition: str, current: str | None) -> str:
-    """What S3 answers to a conditional write or delete in a state (S3 UG: conditional-writes, conditional-deletes)."""
+    """Return S3's response to a conditional write or delete in a state.
+
+    See the S3 User Guide on conditional writes and conditional deletes.
+    """
     if condition == NONE:
         return "ok" if current is None else "412"
     if current is None:
@@ -24,7 +27,7 @@ def verdict(condition: str, current: str | None) -> str:
 
 
 def changes_nothing(op: Op) -> bool:
-    """Whether the op certainly left the state as it was."""
+    """Whether the operation certainly left the state unchanged."""
     if op.returned is None:
         return False
     if op.kind in READS:
@@ -35,7 +38,7 @@ def changes_nothing(op: Op) -> bool:
 
 
 def step_for(op: Op, index: Mapping[str, int]) -> Step:
-    """The op as a function of the state. ``index``: where each register stands in it."""
+    """Return the operation as a state transition. ``index`` gives each register's position."""
     if op.kind in (Kind.LIST, Kind.PARTS):
         return _listing(op, index)
     if op.kind in (Kind.PART, Kind.COMPLETE, Kind.ABORT):
@@ -44,7 +47,7 @@ def step_for(op: Op, index: Mapping[str, int]) -> Step:
     if op.kind is Kind.PUT:
         return lambda s: _put(s, at, op.value)
     if op.kind is Kind.DELETE:
-        if changes_nothing(op):  # some stores say 404 where S3 says 204
+        if changes_nothing(op):  # some stores answer 404 where S3 answers 204
             return lambda s: s if s[at] is None else None
         return lambda s: _put(s, at, None)
     if op.kind in (Kind.GET, Kind.HEAD):
@@ -77,7 +80,10 @@ def _copy(op: Op, at: int, source: int) -> Step:
 
 
 def _listing(op: Op, index: Mapping[str, int]) -> Step:
-    """All entries at one moment. A closed upload has no parts: 404, or an empty list (S3 API: AbortMultipartUpload)."""
+    """Read all entries atomically.
+
+    A closed upload lists as 404 or as empty (S3 API reference, AbortMultipartUpload).
+    """
     listed = op.listed or {}
     expected = [(index[key], listed.get(key)) for key in op.keys]
     if op.kind is Kind.LIST:
@@ -94,7 +100,7 @@ def _listing(op: Op, index: Mapping[str, int]) -> Step:
 
 
 def _upload_step(op: Op, index: Mapping[str, int]) -> Step:
-    """Each state has one answer, but a closed upload may be answered like the first time or with 404 (S3 does both)."""
+    """Model an upload operation. On a closed upload, S3 may repeat its response or answer 404."""
     upload = index[op.upload]
     is_unknown = op.returned is None
     if op.kind is Kind.COMPLETE:
@@ -121,7 +127,7 @@ def _complete(op: Op, index: Mapping[str, int]) -> Step:
     def step(state: State) -> State | None:
         if state[upload] is not None:
             again = op.answer == "ok" and state[upload] == COMPLETED
-            is_refused = op.answer in ("404", "400")  # its parts are gone, too
+            is_refused = op.answer in ("404", "400")  # the upload's parts are gone too
             return state if op.returned is None or again or is_refused else None
         right = "ok"
         if any(state[at] != value for at, value in named):

@@ -1,4 +1,4 @@
-"""Breaks nodes of a local cluster while it is checked, one at a time, and counts only what took effect."""
+"""Injects faults into a local cluster during a run, one at a time, and counts their hits."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ FAULTS = ("kill", "kill-leader", "pause", "cut-off", "cut-one-way", "wipe", "ful
 
 
 class Breaker:
-    """Strikes with every kind of fault in ``kinds`` in turn, at least once each."""
+    """Injects every fault in ``kinds`` in random order, each at least once."""
 
     def __init__(self, cluster: LocalCluster, kinds: Sequence[str]) -> None:
         self.hits: Counter[str] = Counter()
         self._cluster = cluster
         self._random = random.Random(secrets.randbits(64))  # noqa: S311 - no secret
-        strikes: dict[str, Callable[[LocalNode], Awaitable[bool]]] = {
+        injectors: dict[str, Callable[[LocalNode], Awaitable[bool]]] = {
             "kill": self._kill,
             "kill-leader": self._kill_leader,
             "pause": self._pause,
@@ -41,19 +41,22 @@ class Breaker:
             "wipe": self._wipe,
             "full-disk": self._fill_disk,
         }
-        assert set(strikes) == set(FAULTS)
+        assert set(injectors) == set(FAULTS)
         self._faults = {
-            name: strikes[name]
+            name: injectors[name]
             for name in kinds
             if name != "full-disk" or not cluster.why_no_small_disk
         }
 
     def missing(self) -> list[str]:
-        """Kinds that never took effect."""
+        """Return the faults that have never taken effect."""
         return [name for name in self._faults if not self.hits[name]]
 
     async def break_things(self, run: Run) -> None:
-        """Until its time is over and every kind took effect, or it stops. Raises: NodeTrouble if a node does not come back."""
+        """Inject faults until the time is up and each has taken effect, or until the run stops.
+
+        Raises: NodeTrouble, if a node does not recover.
+        """
         end = time.monotonic() + run.plan.seconds
         while self.missing() or time.monotonic() < end:
             for name in self._random.sample(list(self._faults), len(self._faults)):
@@ -94,7 +97,7 @@ class Breaker:
         return code == 0
 
     async def _cut_off(self, node: LocalNode) -> bool:
-        """Each second time the leader: alone, it has the most to lie about."""
+        """Isolate a node. Every second time it is the leader, the likeliest to serve stale data."""
         if self.hits["cut-off"] % 2 == 0:
             node = await self._cluster.leader() or node
         return await self._cut(self._cluster.links.isolate(node.name))
@@ -112,8 +115,8 @@ class Breaker:
         return cut.hits() > 0
 
     async def _wipe(self, node: LocalNode) -> bool:
-        """All its files are gone; it comes back as a new member and gets everything again."""
-        await self._cluster.wait_in_sync()  # else the last copy of something may be lost
+        """Delete all files of a node. It rejoins as a new member and is resynced."""
+        await self._cluster.wait_in_sync()  # otherwise the last replica of a blob could be lost
         await self._cluster.kill(node)
         for path in node.data.iterdir():
             if path.is_dir():
@@ -137,7 +140,10 @@ class Breaker:
 
 
 async def check_local(run: Run, cluster: LocalCluster, faults: Sequence[str] = FAULTS) -> Report:
-    """Start the nodes, break them while ``run`` asks them, remove everything. Raises: NodeTrouble if they do not start."""
+    """Start the nodes, inject faults during ``run``, and remove the cluster.
+
+    Raises: NodeTrouble, if the nodes do not start.
+    """
     breaker = Breaker(cluster, faults)
     troubles: list[str] = []
 

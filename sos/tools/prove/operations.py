@@ -1,4 +1,4 @@
-"""Kinds of work: each tries one promise hard, on a few keys, with as many lies as possible standing out."""
+"""The workloads. Each stresses one guarantee on a few keys, to expose as many bugs as possible."""
 
 from __future__ import annotations
 
@@ -9,13 +9,17 @@ from sos.tools.prove.history import NONE
 from sos.tools.prove.recording import Cell, Upload
 from sos.tools.prove.workload import Client
 
-_UPLOADS_MAX = 4  # on a key at a time
-_PART_BYTES_MIN = 5 * 1024 * 1024  # of all parts but the last (S3 UG: qfacts)
+_UPLOADS_MAX = 4  # concurrent uploads per key
+_PART_BYTES_MIN = 5 * 1024 * 1024  # S3's minimum for every part but the last
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Family:
-    """``step``: one client's next move. A cell serves ``ops_max`` ops, for the checker's cost grows with what is pending."""
+    """A workload. ``step`` performs one client's next action.
+
+    A cell is retired after ``ops_max`` operations, because the checker's cost grows with the number
+    of pending operations.
+    """
 
     name: str
     keys: int
@@ -23,11 +27,14 @@ class Family:
     ops_max: int = 90
     clients_max: int = 6
     weight: float = 1.0
-    every_s: float = 0.0  # a new cell at most this often
+    every_s: float = 0.0  # the minimum interval between new cells
 
 
 async def _kept(client: Client, cell: Cell) -> None:
-    """Write a fresh key once or twice, or copy it to another one, and leave it alone: whether it is kept then shows without any doubt."""
+    """Write a fresh key, maybe overwrite, delete or copy it, and then leave it alone.
+
+    Without concurrent writes, the final read shows unambiguously whether the last write was kept.
+    """
     if not cell.untouched:
         return
     key = cell.untouched.pop()
@@ -55,7 +62,7 @@ async def _plain(client: Client, cell: Cell) -> None:
 
 
 async def _create(client: Client, cell: Cell) -> None:
-    """Several create one key at a time; one of them, or somebody else, deletes it."""
+    """Race to create one key with If-None-Match, and delete it now and then."""
     (key,) = cell.keys
     choice = client.random.random()
     if choice < 0.6:
@@ -67,7 +74,7 @@ async def _create(client: Client, cell: Cell) -> None:
 
 
 async def _swap(client: Client, cell: Cell) -> None:
-    """Several replace the same version at a time, some a version that is gone."""
+    """Race to replace one version with If-Match, sometimes with an outdated ETag."""
     (key,) = cell.keys
     known, old = cell.etags.get(key), cell.old_etags.get(key)
     choice = client.random.random()
@@ -122,7 +129,7 @@ async def _copy(client: Client, cell: Cell) -> None:
 
 
 async def _multipart(client: Client, cell: Cell) -> None:
-    """Small uploads of one part; several clients complete, abort and change one of them at a time."""
+    """Race to complete, abort and modify small uploads of one part."""
     (key,) = cell.keys
     choice = client.random.random()
     uploads = cell.uploads[-_UPLOADS_MAX:]
@@ -148,11 +155,11 @@ async def _multipart(client: Client, cell: Cell) -> None:
     else:
         upload.is_closing = True
         await client.complete(cell, upload)
-        await client.get(cell, key)  # before another one replaces it
+        await client.get(cell, key)  # before another upload replaces the object
 
 
 async def _large(client: Client, cell: Cell) -> None:
-    """An object of two real parts, written over a small one and read at once."""
+    """Overwrite a small object with an upload of two parts, and read it at once."""
     (key,) = cell.keys
     if cell.ops:
         return

@@ -1,4 +1,4 @@
-"""Processes and ports of this machine, as starting and breaking nodes needs them."""
+"""Finds free ports and signals processes, for starting nodes and injecting faults."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-# Outgoing connections take their ports above.
+# The kernel's ephemeral ports start above this range.
 PORT_FIRST, PORT_LAST = 10_000, 32_760
-_DRAWS_MAX: Final = 100  # for each port
+_DRAWS_MAX: Final = 100  # random attempts per port
 
 
 def free_ports(
@@ -23,9 +23,11 @@ def free_ports(
     first: int = PORT_FIRST,
     last: int = PORT_LAST,
 ) -> list[int]:
-    """Ports of loopback that can be bound now; each is the first of ``in_a_row`` free ones. ``beside``: pairs drawn before.
+    """Return ``count`` loopback ports, each the first of ``in_a_row`` that can be bound now.
 
-    Raises: OSError, if there are hardly any.
+    ``beside`` lists the first ports of pairs that are already reserved.
+
+    Raises: OSError, if too few ports are free.
     """
     found: list[int] = []
     taken = {port + step for port in beside for step in (0, 1)}
@@ -51,7 +53,7 @@ def _can_bind(port: int) -> bool:
 
 
 def child_pids(parent: int) -> list[int]:
-    """Direct children, from /proc."""
+    """Return the direct children of a process, from /proc."""
     found = []
     for entry in os.listdir("/proc"):
         if not entry.isdigit():
@@ -66,12 +68,15 @@ def child_pids(parent: int) -> list[int]:
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process runs; a zombie does not, once its last thread has let go of its files and ports."""
+    """Whether the process is running.
+
+    A zombie counts as dead only once its last thread has released its files and ports.
+    """
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
         return False
-    fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), from the third on
+    fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), starting at the third field
     state, threads = fields[0], int(fields[17])
     return state != "Z" or threads > 1
 

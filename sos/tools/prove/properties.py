@@ -1,8 +1,9 @@
-"""What a store can be held to, one property at a time, and which of them a broken history breaks.
+"""The properties that are checked, and how a violation is attributed to one of them.
 
-A history that no order explains says that somebody lied, not who. So the answers are believed in turn: first that
-acknowledged writes are there when all is quiet, then what GET says, and so on. The first kind of answer that does not
-fit to those believed before is the lie; the next kinds are judged without it.
+A history that is not linearizable shows that some response is wrong, but not which. The kinds of
+response are therefore trusted one after the other: first the final reads of acknowledged writes,
+then GET, and so on. The first kind that contradicts the trusted ones is blamed, and the remaining
+kinds are checked without it.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from sos.tools.prove.model import REFUSALS
 
 
 class Property(Enum):
-    """In the order in which they are believed."""
+    """The properties, in the order in which their responses are trusted."""
 
     KEPT = "kept"
     DELETED = "deleted"
@@ -39,108 +40,108 @@ class Property(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Words:
-    """How a property is told to a person. ``lie``: how it is told that it was broken."""
+    """The texts that describe a property. ``failure`` describes its violation."""
 
     title: str
     claim: str
-    lie: str
+    failure: str
 
 
 WORDS = {
     Property.KEPT: Words(
         title="PUT is kept",
         claim="an acknowledged write is there when all is quiet",
-        lie="an acknowledged write was lost",
+        failure="an acknowledged write was lost",
     ),
     Property.DELETED: Words(
         title="DELETE is kept",
         claim="what was deleted stays away",
-        lie="a deleted object came back",
+        failure="a deleted object came back",
     ),
     Property.GET: Words(
         title="GET is current",
         claim="a GET returns the newest acknowledged write, whole, through every endpoint",
-        lie="a GET answered with something old",
+        failure="a GET answered with something old",
     ),
     Property.HEAD: Words(
         title="HEAD is current",
         claim="a HEAD describes the newest acknowledged write",
-        lie="a HEAD described something old",
+        failure="a HEAD described something old",
     ),
     Property.ETAG: Words(
         title="ETag",
         claim="an object has the ETag that its PUT was answered with, whoever asks",
-        lie="an object was shown under another ETag than its own",
+        failure="an object was shown under another ETag than its own",
     ),
     Property.CREATE: Words(
         title="If-None-Match: *",
         claim="of several that create one key, exactly one succeeds",
-        lie="If-None-Match: * was not respected",
+        failure="If-None-Match: * was not respected",
     ),
     Property.SWAP: Words(
         title="If-Match",
         claim="a PUT with an ETag succeeds only over the object with this ETag",
-        lie="If-Match was not respected",
+        failure="If-Match was not respected",
     ),
     Property.CONDITIONAL_DELETE: Words(
         title="DELETE with If-Match",
         claim="deletes only the object with this ETag",
-        lie="a DELETE did not respect If-Match",
+        failure="a DELETE did not respect If-Match",
     ),
     Property.COPY: Words(
         title="Copy",
         claim="copies what the source is at that time",
-        lie="a copy was made of something old",
+        failure="a copy was made of something old",
     ),
     Property.MULTIPART: Words(
         title="Multipart",
         claim="an upload appears once, whole, or not at all",
-        lie="an upload in parts came out wrong",
+        failure="an upload in parts came out wrong",
     ),
     Property.LIST: Words(
         title="LIST is current",
         claim="each entry is the newest acknowledged write",
-        lie="a LIST was out of date",
+        failure="a LIST was out of date",
     ),
     Property.REFUSED: Words(
         title="Refused is refused",
         claim="a refused write leaves no trace",
-        lie="a refused write was done",
+        failure="a refused write was done",
     ),
     Property.COPY_AT_ONCE: Words(
         title="Copy in one step",
         claim="source and destination are of one moment",
-        lie="a copy was not made in one step",
+        failure="a copy was not made in one step",
     ),
     Property.MULTIPART_AT_ONCE: Words(
         title="Multipart in one step",
         claim="an upload ends, and its object appears, at one moment",
-        lie="an upload was not completed in one step",
+        failure="an upload was not completed in one step",
     ),
     Property.LIST_AT_ONCE: Words(
         title="LIST in one moment",
         claim="all entries of a page are of one moment",
-        lie="a LIST mixed two moments",
+        failure="a LIST mixed two moments",
     ),
 }
 
-# What cannot be told while something else is broken.
+# ``NEEDS`` maps a property to another that must hold before the first can be judged.
 _WRITTEN = (Property.KEPT, Property.DELETED)
 NEEDS = {
     Property.COPY_AT_ONCE: Property.COPY,
     Property.MULTIPART_AT_ONCE: Property.MULTIPART,
     Property.LIST_AT_ONCE: Property.LIST,
 }
-# Which object a condition names, nobody can tell where ETags are wrong.
+# These cannot be judged if ETags are wrong, because a condition identifies an object by its ETag.
 BY_ETAG = frozenset({Property.SWAP, Property.CONDITIONAL_DELETE})
-# One answer shows these: no order of events says anything about them.
+# A single response decides these, independently of the order of operations.
 _BY_THEMSELVES = frozenset({Property.ETAG, Property.REFUSED})
-# More than S3 promises: it says nothing about several keys, or an upload and its key, at one moment.
+# S3 does not promise these: it has no atomicity across keys, or across an upload and its key.
 EXTRAS = frozenset(NEEDS)
 
 
 def property_of(op: Op) -> Property:
-    """Which property the answer of ``op`` is evidence for."""
+    """Return the property for which the response to ``op`` is evidence."""
     if op.kind in (Kind.GET, Kind.HEAD) and op.at_rest:
         return Property.KEPT
     if op.kind is Kind.CONDITIONAL_PUT:
@@ -157,9 +158,10 @@ def property_of(op: Op) -> Property:
 
 
 def decisions(group: list[Op]) -> Iterator[tuple[Op, set[Property]]]:
-    """The answers that could have shown a property to be broken, had the store lied; none where nobody could read.
+    """Yield each operation with the properties that a wrong response to it would have violated.
 
-    That a write was acknowledged shows nothing: only who reads afterwards knows whether it was kept.
+    A group without a read yields nothing. An acknowledgement alone is no evidence, because only a
+    later read shows whether the write was kept.
     """
     answered = [op for op in group if op.returned is not None]
     reads = [op for op in answered if op.kind in (Kind.GET, Kind.HEAD, Kind.LIST)]
@@ -191,48 +193,53 @@ def decisions(group: list[Op]) -> Iterator[tuple[Op, set[Property]]]:
 
 
 def find_broken(
-    group: list[Op], liars: frozenset[Property] = frozenset(), *, is_thorough: bool = False
+    group: list[Op], known_broken: frozenset[Property] = frozenset(), *, is_thorough: bool = False
 ) -> tuple[dict[Property, Violation], set[Property]]:
-    """What a history that no order explains breaks, each with its shortest part; and what it still speaks for.
+    """Attribute a history that is not linearizable to properties.
 
-    ``liars``: what other histories showed to be broken. It is believed last, so that no honest answer is blamed for not
-    fitting to a lie. Where the store is known to lose writes, one that nobody saw may have been lost here too.
+    Returns the violated properties, each with its shortest history, and the properties that the
+    history still supports.
+
+    ``known_broken`` are the properties that other histories have violated. They are trusted last,
+    so that a correct response is not blamed for contradicting a wrong one. If the store is known to
+    lose writes, any unobserved write may have been lost here too.
     """
     broken: dict[Property, Violation] = {}
-    believed = set(_BY_THEMSELVES)
-    first = [one for one in Property if one in _WRITTEN or one not in liars]
+    trusted = set(_BY_THEMSELVES)
+    first = [one for one in Property if one in _WRITTEN or one not in known_broken]
     for one in (*first, *(one for one in Property if one not in first)):
-        if one in _BY_THEMSELVES or NEEDS.get(one) in liars | broken.keys():
+        if one in _BY_THEMSELVES or NEEDS.get(one) in known_broken | broken.keys():
             continue
         try:
-            history = list(_weaken(group, believed | {one}, liars - {one}))
+            history = list(_weaken(group, trusted | {one}, known_broken - {one}))
             found = shortest(history, is_thorough=is_thorough)
         except Undecided:
             continue
         if found is None:
-            believed.add(one)
+            trusted.add(one)
             continue
-        broken[one] = _in_own_words(found, group)
+        broken[one] = _with_original_ops(found, group)
         if one is Property.KEPT:
-            break  # nothing can be told by a history whose writes are lost
-    return broken, believed
+            break  # a history with lost writes is no evidence for anything else
+    return broken, trusted
 
 
 def breaks_only_extras(group: list[Op]) -> bool:
-    """Whether a history that no order explains keeps all that S3 promises. Raises: Undecided."""
+    """Whether a non-linearizable history still keeps all of S3's promises. Raises: Undecided."""
     return find_culprit(list(_weaken(group, set(Property) - EXTRAS, frozenset()))) is None
 
 
 def breaks_more(group: list[Op], broken: frozenset[Property]) -> bool:
-    """Whether no order explains a history even if all that is known to be broken is not believed. Raises: Undecided."""
-    believed = {one for one in Property if broken.isdisjoint({one, NEEDS.get(one)})}
-    return find_culprit(list(_weaken(group, believed, broken))) is not None
+    """Whether ``group`` is not linearizable even if ``broken`` is ignored. Raises: Undecided."""
+    trusted = {one for one in Property if broken.isdisjoint({one, NEEDS.get(one)})}
+    return find_culprit(list(_weaken(group, trusted, broken))) is not None
 
 
 def contradicts_writes(ops: list[Op]) -> bool:
-    """Whether what was read when all was quiet does not fit to what was acknowledged.
+    """Whether the final reads contradict the acknowledged writes.
 
-    With all that the other answers tell of its order: they are believed later, and would be blamed for an old GET.
+    The check includes the ordering that the other responses imply. Those are trusted later, so they
+    would otherwise be blamed for a stale GET.
     """
     history = list(_weaken(ops, set(Property) - EXTRAS - {Property.GET}, frozenset()))
     try:
@@ -242,7 +249,7 @@ def contradicts_writes(ops: list[Op]) -> bool:
 
 
 def is_plain(one: Property, violation: Violation) -> bool:
-    """Whether only answers of this kind stand against what was written: then no other answer can be the lie."""
+    """Whether only responses of this property contradict the writes, so the blame is certain."""
     own = {one, NEEDS.get(one), Property.KEPT}
     return all(
         property_of(op) in own or (op.kind in WRITES and op.answer in ("ok", None))
@@ -251,95 +258,97 @@ def is_plain(one: Property, violation: Violation) -> bool:
 
 
 def find_plain(group: list[Op], one: Property) -> Violation | None:
-    """The shortest history in which only answers of one kind stand against what was written, if there is any."""
-    believed = {*_BY_THEMSELVES, *_WRITTEN, one, NEEDS.get(one, one)}
+    """Return the shortest history in which only responses of ``one`` contradict the writes."""
+    trusted = {*_BY_THEMSELVES, *_WRITTEN, one, NEEDS.get(one, one)}
     try:
-        history = list(_weaken(group, believed, frozenset()))
-        # Over several keys it may take minutes.
+        history = list(_weaken(group, trusted, frozenset()))
+        # A thorough search over several keys can take minutes.
         found = shortest(history, is_thorough=one not in EXTRAS)
     except Undecided:
         return None
-    return None if found is None else _in_own_words(found, group)
+    return None if found is None else _with_original_ops(found, group)
 
 
-def _in_own_words(found: Violation, group: list[Op]) -> Violation:
-    """The violation with the ops as they were, not as they were weakened."""
+def _with_original_ops(found: Violation, group: list[Op]) -> Violation:
+    """Return the violation with the original operations in place of the weakened ones."""
     original = {op.id: op for op in group}
     ids = dict.fromkeys(op.id for op in found.ops)
     culprit = original[found.culprit.id]
     right = found.right
-    if culprit.kind is Kind.LIST and found.culprit.kind is Kind.GET:  # one entry was judged
+    if culprit.kind is Kind.LIST and found.culprit.kind is Kind.GET:  # only one entry was checked
         others = {k: v for k, v in (culprit.listed or {}).items() if k != found.culprit.key}
         right = tuple(
             {**others, found.culprit.key: value} if isinstance(value, str) else others
             for value in right
         )
     if culprit.kind is not found.culprit.kind and property_of(culprit) is Property.MULTIPART:
-        right = ()  # one step of it was judged
+        right = ()  # only one step of the operation was checked
     return Violation(ops=tuple(original[one] for one in ids), culprit=culprit, right=right)
 
 
-def _weaken(group: list[Op], believed: set[Property], liars: frozenset[Property]) -> Iterator[Op]:
-    """The history with only what is believed: other reads are gone, other conditions count as none."""
+def _weaken(
+    group: list[Op], trusted: set[Property], known_broken: frozenset[Property]
+) -> Iterator[Op]:
+    """Keep only what is trusted: drop the other reads, and ignore the other conditions."""
     seen = noticed_values(replace(op, condition="", parts=()) for op in group)
     for op in group:
-        for weaker in _weaker(op, group, believed):
+        for weaker in _weaker(op, group, trusted):
             if weaker.kind is Kind.DELETE:
-                is_doubtful = Property.DELETED in liars or Property.DELETED not in believed
+                is_doubtful = Property.DELETED in known_broken or Property.DELETED not in trusted
             else:
                 is_write = weaker.kind in (Kind.PUT, Kind.CONDITIONAL_PUT, Kind.COMPLETE)
-                is_doubtful = Property.KEPT in liars and is_write and op.value not in seen
+                is_doubtful = Property.KEPT in known_broken and is_write and op.value not in seen
             yield replace(weaker, returned=None) if is_doubtful else weaker
 
 
-def _weaker(op: Op, group: list[Op], believed: set[Property]) -> Iterable[Op]:
+def _weaker(op: Op, group: list[Op], trusted: set[Property]) -> Iterable[Op]:
     own = property_of(op)
     match op.kind:
         case Kind.PUT | Kind.DELETE:
             return [op]
         case Kind.GET | Kind.HEAD:
-            return [op] if own in believed else []
+            return [op] if own in trusted else []
         case Kind.CONDITIONAL_PUT | Kind.CONDITIONAL_DELETE:
-            if own in believed:
+            if own in trusted:
                 return [op]
             return _as_written(op, Kind.PUT if op.value else Kind.DELETE)
         case Kind.PART | Kind.PARTS | Kind.ABORT | Kind.COMPLETE:
-            if Property.MULTIPART_AT_ONCE in believed:
+            if Property.MULTIPART_AT_ONCE in trusted:
                 return [op]
             made = _made_by_upload(op, group) if op.kind is Kind.COMPLETE else []
-            return [*made, *(_upload_in_steps(op, group) if own in believed else ())]
+            return [*made, *(_upload_in_steps(op, group) if own in trusted else ())]
         case Kind.LIST:
-            if Property.LIST_AT_ONCE in believed:
+            if Property.LIST_AT_ONCE in trusted:
                 return [op]
             listed = op.listed or {}
             return [
                 replace(op, kind=Kind.GET, key=key, keys=(), listed=None, answer=listed.get(key))
-                for key in (op.keys if Property.LIST in believed else ())
+                for key in (op.keys if Property.LIST in trusted else ())
             ]
         case Kind.COPY:
-            return (
-                [op] if Property.COPY_AT_ONCE in believed else _copy_in_steps(op, group, believed)
-            )
+            return [op] if Property.COPY_AT_ONCE in trusted else _copy_in_steps(op, group, trusted)
 
 
 def _as_written(op: Op, kind: Kind) -> list[Op]:
-    """A write without its condition; one that was refused wrote nothing."""
+    """Return a write without its condition, or nothing if it was refused."""
     if op.returned is not None and op.answer != "ok":
         return []
     return [replace(op, kind=kind, condition="", parts=(), upload="", answer="ok")]
 
 
 def _made_by_upload(op: Op, group: list[Op]) -> list[Op]:
-    """The write of a Complete. Repeated, it succeeds again and may do nothing (S3 API: CompleteMultipartUpload).
+    """Return the object write of a CompleteMultipartUpload.
 
-    Only that the object was there by the first success is certain, whichever of those under way made it.
+    A repeated request succeeds again and may write nothing (S3 API reference). It is certain only
+    that one of the requests in flight had created the object by the first success.
     """
     made = _as_written(op, Kind.PUT)
     if not made or op.returned is None:
         return made
     same = [
         one for one in group
-        if one.kind is Kind.COMPLETE and one.upload == op.upload and (one.returned is None or one.answer == "ok")
+        if one.kind is Kind.COMPLETE and one.upload == op.upload
+        and (one.returned is None or one.answer == "ok")
     ]  # fmt: skip
     first = min(one.returned for one in same if one.returned is not None)
     makers = [one for one in same if one.called < first]
@@ -348,23 +357,24 @@ def _made_by_upload(op: Op, group: list[Op]) -> list[Op]:
     return [replace(made[0], called=min(one.called for one in makers))]
 
 
-def _copy_in_steps(op: Op, group: list[Op], believed: set[Property]) -> list[Op]:
-    """A read of the source and a write of the destination, each at a moment of its own."""
+def _copy_in_steps(op: Op, group: list[Op], trusted: set[Property]) -> list[Op]:
+    """Split a copy into a read of the source and an independent write of the destination."""
     read = replace(op, kind=Kind.GET, key=op.source, source="")
     if op.returned is None or op.answer == UNSEEN:
         choices = _copied(op, group)
         written = replace(op, kind=Kind.PUT, source="", answer="ok", choices=choices)
         return [written] if choices else []
-    steps = [read] if Property.COPY in believed else []
+    steps = [read] if Property.COPY in trusted else []
     if op.answer is not None:
         steps.append(replace(op, kind=Kind.PUT, source="", value=op.answer, answer="ok"))
     return steps
 
 
 def _copied(op: Op, group: list[Op]) -> tuple[str, ...]:
-    """What ``op`` may have written: of all that its source may have had, what anybody saw at its key since, and one more.
+    """Return the values that a copy may have written.
 
-    That one stands for all that nobody saw; every other would only double the orders to try.
+    These are the source's possible values that were later observed at the destination, and one
+    unobserved value. That one represents all others, each of which would only double the search.
     """
     later = [
         one for one in group
@@ -375,7 +385,10 @@ def _copied(op: Op, group: list[Op]) -> tuple[str, ...]:
 
 
 def _upload_in_steps(op: Op, group: list[Op]) -> list[Op]:
-    """What an answer says of the upload and of each part, each at a moment of its own; the object is a write by itself."""
+    """Split an upload operation into independent steps on the upload and on each part.
+
+    The write of the object is modelled separately.
+    """
     if op.kind is Kind.ABORT:
         return [op]
     if op.kind is Kind.PARTS and not op.listed:
@@ -385,17 +398,19 @@ def _upload_in_steps(op: Op, group: list[Op]) -> list[Op]:
         return _reads(op, op.listed or {})
     if op.kind is Kind.PART:
         if op.returned is not None and op.answer != "ok":
-            return [replace(op, kind=Kind.PARTS, key="", value="", answer=None)]  # it was closed
+            # The upload was closed
+            return [replace(op, kind=Kind.PARTS, key="", value="", answer=None)]
         part = replace(op, kind=Kind.PUT, upload="", answer="ok")
         return [part] if op.returned is None else [part, *_reads(op, {op.upload: None})]
     if op.condition and op.returned is not None and op.answer != "ok":
         return []
-    end = replace(op, key=f"{op.upload} as an object", condition="")  # which nobody reads
+    # A register that is never read
+    end = replace(op, key=f"{op.upload} as an object", condition="")
     if op.returned is None or op.answer != "ok":
         return [end if op.answer == "400" else replace(end, parts=())]
     is_repeated = any(
-        one.kind is Kind.COMPLETE and one.upload == op.upload and one.answer in ("ok", None) and one is not op
-        and one.called < (op.returned or 0.0) for one in group
+        one.kind is Kind.COMPLETE and one.upload == op.upload and one.answer in ("ok", None)
+        and one is not op and one.called < (op.returned or 0.0) for one in group
     )  # fmt: skip
     named = {} if is_repeated else {part_name(op.upload, n): value for n, value in op.parts}
     return [replace(end, parts=()), *_reads(op, named)]
@@ -409,7 +424,7 @@ def _reads(op: Op, registers: Mapping[str, str | None]) -> list[Op]:
 
 
 def _is_ending(op: Op, group: list[Op]) -> bool:
-    """Whether anybody had begun to end the upload before ``op`` was answered."""
+    """Whether a request to complete or abort the upload was sent before ``op`` returned."""
     ends = (Kind.COMPLETE, Kind.ABORT)
     return any(
         one.kind in ends and one.upload == op.upload and one.called < (op.returned or 0.0)

@@ -1,7 +1,8 @@
-"""What clients did on a few keys, and the history that a checker can judge: ETags and sizes become the writes behind them.
+"""Records the operations on a few keys, and turns them into a history for the checker.
 
-A value is one write's bytes, named after its op. Bodies are unique, and so are their lengths within a cell: GET tells a
-write by its bytes, HEAD and LIST by its length, so no store has to compute ETags in a certain way.
+A value stands for the bytes of one write, and is named after its operation. Within a cell, every
+body is unique and has a unique length. GET identifies a write by its bytes, and HEAD and LIST by
+its length, so a store need not compute ETags in any particular way.
 """
 
 from __future__ import annotations
@@ -20,21 +21,21 @@ NOBODYS = "bytes that nobody wrote"
 _REFUSALS = REFUSALS | {"refused"}
 _DELETES = (Kind.DELETE, Kind.CONDITIONAL_DELETE)
 _HEADER = "{} of a test by `sos prove`\n"
-_BYTES_MIN = 200  # so that half of it still tells whose it is
+_BYTES_MIN = 200  # so that half of a body still identifies its write
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flaw:
-    """An answer that is wrong by itself, without any other."""
+    """A response that is wrong on its own, whatever the other responses are."""
 
     op: Op
     text: str
-    is_lost: bool = True  # the bytes are not there, or not whole
+    is_lost: bool = True  # the bytes are missing or incomplete
     is_label: bool = False  # only the ETag is wrong
 
 
 class Cell:
-    """A few keys that a few clients work on for a few seconds, then they rest and are judged."""
+    """A few keys that some clients use for a few seconds. Then the keys are read and checked."""
 
     def __init__(self, family: str, prefix: str, keys: tuple[str, ...], *, started: float) -> None:
         self.family = family
@@ -44,24 +45,24 @@ class Cell:
         self.ops: list[Op] = []
         self.flaws: list[Flaw] = []
         self.unknown = 0
-        self.busy = 0  # clients at work on it
+        self.busy = 0  # the number of active clients
         self.is_quiet = asyncio.Event()
         self.is_quiet.set()
-        self.etags: dict[str, str] = {}  # the newest that a client saw, by key
-        self.old_etags: dict[str, str] = {}  # the one before
+        self.etags: dict[str, str] = {}  # by key: the latest ETag that a client saw
+        self.old_etags: dict[str, str] = {}  # by key: the ETag before that
         self.untouched = list(keys)
         self.uploads: list[Upload] = []
-        self.own_etags: dict[str, str] = {}  # that PUTs were answered with, by value
-        self.labels: list[tuple[Op, str, str]] = []  # reads, each with a value and its ETag there
-        self.bucketless: set[int] = set()  # GETs that were told that there is no such bucket
+        self.own_etags: dict[str, str] = {}  # by value: the ETag that its PUT returned
+        self.labels: list[tuple[Op, str, str]] = []  # each read with its value and ETag
+        self.bucketless: set[int] = set()  # the ids of GETs that received NoSuchBucket
         self._bodies: dict[bytes, str] = {}
         self._sizes: dict[int, str] = {}
         self._values: dict[str, str] = {}  # by ETag
-        self._owners: dict[str, str] = {}  # of them, those without any doubt
+        self._owners: dict[str, str] = {}  # the subset of ``_values`` that is certain
 
     @contextmanager
     def at_work(self) -> Iterator[None]:
-        """A client is at work on it meanwhile."""
+        """Count a client as active for the duration of the block."""
         self.busy += 1
         self.is_quiet.clear()
         try:
@@ -73,7 +74,7 @@ class Cell:
 
     # --- values ---
     def body(self, op_id: int, bytes_min: int = 0) -> bytes:
-        """A body of its own length that only this op can have written."""
+        """Return a body that identifies this operation by its content and by its length."""
         head = _HEADER.format(op_id).encode()
         length = max(bytes_min, _BYTES_MIN)
         while length in self._sizes:
@@ -81,61 +82,62 @@ class Cell:
         return head + random.Random(op_id).randbytes(length - len(head))  # noqa: S311 - no secret
 
     def know(self, body: bytes, value: str, *, is_part: bool = False) -> None:
-        """``body`` may be read from now on; a part only listed."""
+        """Register a body that reads may return from now on. A part can only be listed."""
         if not is_part:
             self._bodies[body] = value
         is_new = self._sizes.setdefault(len(body), value) == value
-        if not is_new:  # the sum of some parts: then only the ETag tells them apart
+        if not is_new:  # a sum of parts has the same length, so only the ETag identifies them
             self._sizes[len(body)] = ""
         self.learn(hashlib.md5(body, usedforsecurity=False).hexdigest(), value)
 
     def learn(self, etag: str, value: str, *, is_sure: bool = True) -> None:
-        """``etag`` was told for ``value``."""
+        """Record that the store reported ``etag`` for ``value``."""
         if etag:
             self._values.setdefault(etag, value)
             if is_sure:
                 self._owners.setdefault(etag, value)
 
     def mislabelled(self, value: str, etag: str) -> str:
-        """What is wrong where ``value`` has ``etag``: another one's; empty if nothing is."""
+        """Describe the error if ``etag`` belongs to another value. Otherwise return ""."""
         owner = self._owners.get(etag, value)
         return "" if owner == value else f"{value} under the ETag of {owner}"
 
     def saw(self, key: str, etag: str) -> None:
-        """``key`` had ``etag`` a moment ago."""
+        """Record that ``key`` was just seen with ``etag``."""
         before = self.etags.get(key)
         if before is not None and before != etag:
             self.old_etags[key] = before
         self.etags[key] = etag
 
     def knows(self, etag: str) -> bool:
-        """Whether anybody saw a write with ``etag``."""
+        """Whether ``etag`` belongs to a known write."""
         return etag in self._values
 
     def value_of_etag(self, etag: str) -> str:
         return self._values.get(etag, f"an unknown object (ETag {etag})")
 
     def comparable_labels(self) -> Iterator[tuple[Op, str, str]]:
-        """Reads that can be held against the answer to a PUT; after a copy its value may have another ETag, too.
+        """Yield the reads whose ETag can be compared with the one that a PUT returned.
 
-        Known only when all PUTs are answered.
+        A cell with copies yields none, because a copy may give a value another ETag. The result is
+        complete only after all PUTs have returned.
         """
         if not any(op.kind is Kind.COPY for op in self.ops):
             yield from (row for row in self.labels if row[2] and self.own_etags.get(row[1]))
 
     def wrong_labels(self) -> Iterator[Flaw]:
-        """Reads that show a write under another ETag than its own."""
+        """Yield the reads that returned a write with the wrong ETag."""
         for op, value, etag in self.comparable_labels():
             if self.own_etags[value] != etag:
                 text = f"{value} under another ETag than its PUT was answered with"
                 yield Flaw(op=op, text=text, is_lost=False, is_label=True)
 
     def value_of_size(self, size: int, etag: str) -> str:
-        """A write by its length, else by its ETag."""
+        """Identify a write by its length, or else by its ETag."""
         return self._sizes.get(size) or self.value_of_etag(etag)
 
     def value_of_body(self, body: bytes) -> tuple[str, str]:
-        """The write whose bytes these are, and what is wrong with them."""
+        """Return the write that ``body`` belongs to, and a description of any corruption."""
         value = self._bodies.get(body)
         if value is not None:
             return value, ""
@@ -153,7 +155,7 @@ class Cell:
 
     # --- the history ---
     def unread(self) -> list[Op]:
-        """Acknowledged writes of keys that nobody could read at rest."""
+        """Return the acknowledged writes of keys whose final read failed."""
         answered = [op for op in self.ops if op.returned is not None and op.answer != "refused"]
         read = {op.key for op in answered if op.at_rest}
         return [
@@ -163,12 +165,14 @@ class Cell:
         ]  # fmt: skip
 
     def wake(self) -> None:
-        """What was read at rest counts like any other read from now on."""
+        """Treat the final reads so far as ordinary reads."""
         self.ops = [replace(op, at_rest=False) for op in self.ops]
         self.flaws = [replace(one, op=replace(one.op, at_rest=False)) for one in self.flaws]
 
     def lost_with_bucket(self) -> Iterator[tuple[Op, Op]]:
-        """Writes that nobody deleted, each with the last word on its key at rest: that there is no such bucket."""
+        """Yield each undeleted write whose last final read received NoSuchBucket, with that
+        read.
+        """
         last = {(op.client, op.key): op for op in self.ops if op.at_rest}
         for read in last.values():
             writes = [op for op in self.ops if op.key == read.key and op.kind in WRITES]
@@ -180,9 +184,10 @@ class Cell:
                 yield newest, read
 
     def lost_copies(self) -> Iterator[tuple[Op, Op]]:
-        """Copies after which nobody wrote, each with an answer at rest that their source never had.
+        """Yield each last-written copy whose final read returned a value that its source never had.
 
-        Only of those with an ETag that nobody saw again: the others are writes of a known value like any.
+        This covers only copies with an ETag that was never seen again. Other copies are ordinary
+        writes of a known value.
         """
         for read in self.ops:
             if not read.at_rest or read.returned is None or read.answer in ("refused", NOBODYS):
@@ -198,7 +203,10 @@ class Cell:
                 yield copy, read
 
     def history(self) -> list[Op]:
-        """The ops with values in place of ETags. A refused write is in it only if somebody saw it: as one of unknown outcome."""
+        """Return the operations with values in place of ETags.
+
+        A refused write is included only if a read observed it, and then has an unknown outcome.
+        """
         leaked = {write.id for write, _ in self.refused_but_seen()}
         baseless = {flaw.op.id for flaw in self.flaws if flaw.op.answer == NOBODYS}
         found = []
@@ -213,7 +221,7 @@ class Cell:
         return found
 
     def refused(self) -> list[Op]:
-        """The refused writes that ``history`` leaves out, each as one that may have been done all the same."""
+        """Return the refused writes that ``history`` omits, as writes with an unknown outcome."""
         leaked = {write.id for write, _ in self.refused_but_seen()}
         return [
             replace(op, returned=None, condition=self._condition(op)) for op in self.ops
@@ -226,16 +234,16 @@ class Cell:
 
     def _resolve(self, op: Op) -> Op:
         if op.kind is Kind.HEAD and op.answer is None and self.bucketless:
-            return replace(op, is_doubtful=True)  # its 404 has no code: it may be the bucket's
+            return replace(op, is_doubtful=True)  # this 404 may mean NoSuchBucket
         condition = self._condition(op)
         if op.kind is Kind.COPY and op.answer is not None:
             return replace(op, answer=self._values.get(op.answer, UNSEEN))
         return replace(op, condition=condition) if condition != op.condition else op
 
     def refused_but_seen(self) -> Iterable[tuple[Op, Op]]:
-        """Writes that were refused, each with an answer that shows it all the same."""
+        """Yield each refused write that a read observed, with that read."""
         writes = [op for op in self.ops if op.kind in WRITES and op.value]
-        # Two may complete one upload.
+        # Two requests may complete the same upload, and only one of them may be refused.
         done = {op.value for op in writes if op.answer not in _REFUSALS}
         refused = {op.value: op for op in writes if op.value not in done}
         for op in self.ops:
@@ -246,7 +254,7 @@ class Cell:
 
 
 def _common_bytes(one: bytes, other: bytes) -> int:
-    """How many bytes both begin with."""
+    """Return the length of the common prefix."""
     low, high = 0, min(len(one), len(other))
     while low < high:
         middle = (low + high + 1) // 2
@@ -258,27 +266,27 @@ def _common_bytes(one: bytes, other: bytes) -> int:
 
 
 def value_name(op_id: int) -> str:
-    """The name of the bytes that this op writes."""
+    """Return the name of the value that this operation writes."""
     return f"w{op_id}"
 
 
 @dataclass(slots=True, kw_only=True)
 class Upload:
-    """One multipart upload as clients know it."""
+    """The clients' view of one multipart upload."""
 
     id: str
-    name: str  # its register
+    name: str  # the upload's register in the model
     key: str
-    bodies: dict[str, bytes] = field(default_factory=dict)  # of parts, by ETag
+    bodies: dict[str, bytes] = field(default_factory=dict)  # part bodies by ETag
     newest: dict[int, str] = field(default_factory=dict)  # ETag by part number
     is_closing: bool = False
 
     def whole(self, parts: Mapping[int, str]) -> bytes:
-        """What the object will be."""
+        """Return the body of the completed object."""
         return b"".join(self.bodies[etag] for _, etag in sorted(parts.items()))
 
     def etag(self, parts: Mapping[int, str]) -> str:
-        """What most stores will call it: the MD5 of the MD5s, and how many."""
+        """Return the usual multipart ETag: the MD5 of the parts' MD5s, and their count."""
         bodies = [self.bodies[etag] for _, etag in sorted(parts.items())]
         digests = b"".join(hashlib.md5(body, usedforsecurity=False).digest() for body in bodies)
         return f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(bodies)}"

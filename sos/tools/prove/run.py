@@ -1,4 +1,4 @@
-"""One run: a bucket of its own, clients for some time, quiet, the last look, the verdict, and nothing left behind."""
+"""One run: create a bucket, run the clients, do the final reads, judge, and clean up."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ from sos.tools.prove.s3 import Endpoint, Fate, Store, insist, xml_text
 from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Ruling, Verdict, worst
 from sos.tools.prove.workload import Client, Pacer, Tally
 
-_CELL_S = 3.0  # then its keys rest
-_FIRST_CELL_S = 1.0  # a store that lies all the time is told so at once
-_UNKNOWN_MAX = 10  # unknown writes in a cell: each doubles what the checker must try
-_SHARED_S_MAX = 30.0  # until every endpoint knows a new bucket
+_CELL_S = 3.0  # how long a cell is used before it is retired
+_FIRST_CELL_S = 1.0  # shorter, so that a store that always fails is reported quickly
+_UNKNOWN_MAX = 10  # unknown writes per cell; each doubles the checker's search
+_SHARED_S_MAX = 30.0  # the time for a new bucket to appear on every endpoint
 
 
 class BucketInUse(Exception):
-    """The bucket holds somebody's objects."""
+    """The bucket already contains objects."""
 
 
-class _CannotAsk(Exception):
-    """No endpoint can be judged, and why."""
+class _NoUsableEndpoint(Exception):
+    """No endpoint is usable. The message says why."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What to ask of whom. ``bucket``: an existing empty one; "" for one of its own."""
+    """The settings of a run. ``bucket`` is an existing empty bucket, or "" to create one."""
 
     endpoints: tuple[Endpoint, ...]
     credentials: Credentials
@@ -48,21 +48,21 @@ class Plan:
     clients: int = 9
     requests_s: float = 200.0
     timeout_s: float = 15.0
-    last_look_s_max: float = 20.0  # through an endpoint that has trouble
-    rest_s: float = 2.0  # nobody writes so long before the last look: longer than a cache that calls itself short
-    # Before a write is called lost, or not to be read: caches may be older than ``rest_s``.
+    last_look_s_max: float = 20.0  # bounds the final read through a failing endpoint
+    rest_s: float = 2.0  # the pause before the final read, to outlast short-lived caches
+    # The pause before a lost or unreadable key is read again. A cache may outlast ``rest_s``.
     second_look_s: float = 10.0
-    clean_s_min: float = 60.0  # and as long again as the run took: then what is left is left
-    is_enough: Callable[[Judge], bool] = lambda _: False  # ends it before its time
-    extras: frozenset[Property] = EXTRAS  # told, but without a weight in the verdict
-    # Whether a conditional DELETE of nothing may succeed. General purpose buckets say 404, as SOS does, and
-    # directory buckets 204 (S3 API: DeleteObject, If-Match).
+    clean_s_min: float = 60.0  # cleanup may take this long, plus the duration of the run
+    is_enough: Callable[[Judge], bool] = lambda _: False  # ends the run early
+    extras: frozenset[Property] = EXTRAS  # reported, but not part of the verdict
+    # Whether a conditional DELETE of a missing object may succeed. General purpose buckets and SOS
+    # answer 404, and directory buckets answer 204 (S3 API reference, DeleteObject).
     is_absent_ok: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """What was found, and what it rests on."""
+    """The results of a run, and the amount of work behind them."""
 
     rulings: list[Ruling]
     endpoints: tuple[str, ...]
@@ -74,7 +74,7 @@ class Report:
     undecided: int
     notes: tuple[str, ...] = ()
     faults: dict[str, int] = field(default_factory=dict)
-    doubts: tuple[str, ...] = ()  # why not everything was tried that should have been
+    doubts: tuple[str, ...] = ()  # the reasons why the run tested less than it should have
     extras: frozenset[Property] = EXTRAS
 
     @property
@@ -84,14 +84,14 @@ class Report:
 
 
 class Run:
-    """Drives one check; ``stop`` ends it early, with a verdict on what was seen by then."""
+    """Drives one run. ``stop`` ends it early, with a verdict on the operations so far."""
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
         self.judge = Judge()
         self.tally = Tally()
         self.phase = "looking at the endpoints"
-        self.is_removing = False  # all else is over
+        self.is_removing = False  # only the cleanup remains
         self.notes: list[str] = []
         self._doubts: list[str] = []  # about endpoints
         self.started = time.monotonic()
@@ -100,19 +100,19 @@ class Run:
         self._pacer = Pacer(plan.requests_s)
         self._bucket = plan.bucket or f"sos-prove-{secrets.token_hex(6)}"
         self._is_own_bucket = not plan.bucket
-        # Nothing else is ever deleted; another run may have found the same bucket empty.
+        # Only keys below this prefix are deleted, because another run may be using the same bucket.
         self._prefix = f"sos-prove/{secrets.token_hex(4)}/"
-        self._is_bucket_ours = False  # to clean
-        self._is_bucket_there = not self._is_own_bucket  # for certain
+        self._is_bucket_ours = False  # whether cleanup is needed
+        self._is_bucket_there = not self._is_own_bucket  # true only if that is certain
         self._seconds = 0.0
         self.began = asyncio.Event()
-        self.may_end = asyncio.Event()  # cleared: the asking goes on beyond its time
+        self.may_end = asyncio.Event()  # while this is cleared, the load runs past its time
         self.may_end.set()
         self._stopping = asyncio.Event()
         self._cells: dict[str, Cell] = {}
         self._begun: dict[str, float] = {}
-        self._resting: list[asyncio.Task[None]] = []
-        self._judging = asyncio.Lock()  # one cell at a time: the judge is asked from threads
+        self._finishing: list[asyncio.Task[None]] = []
+        self._judging = asyncio.Lock()  # the judge runs in threads, and is not thread-safe
         self._serial = 0
         self._endpoints: list[Endpoint] = []
         self._cleaning: asyncio.Task[bool] | None = None
@@ -120,50 +120,50 @@ class Run:
 
     @property
     def elapsed_s(self) -> float:
-        """Since the asking began."""
+        """The time since the load began."""
         return time.monotonic() - self.started
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the asking is over, or about to be."""
+        """Whether the load has ended or is about to."""
         return self._stopping.is_set()
 
     def stop(self) -> None:
-        """End the load; judging and cleaning follow."""
+        """End the load. Judging and cleanup still follow."""
         self._stopping.set()
 
     def leave(self) -> None:
-        """End the cleaning, too, or never begin it; ``notes`` then name what is left."""
+        """Cancel or skip the cleanup. ``notes`` then says what is left behind."""
         self._is_left = True
         if self._cleaning is not None:
             self._cleaning.cancel()
 
     async def run(self) -> Report:
-        """Raises: BucketInUse."""
+        """Run all phases and return the report. Raises: BucketInUse."""
         try:
             self._endpoints = await self._prepare()
             self.started = time.monotonic()
             await self._load()
             self._seconds = time.monotonic() - self.started
-            self.phase = "the last keys rest, then they are read once more"
-            await asyncio.gather(*self._resting)
+            self.phase = "waiting for the final reads"
+            await asyncio.gather(*self._finishing)
             self.phase = "judging"
             rulings = await asyncio.to_thread(self.judge.rule, self.tally)
-            self._doubts += self._hardly_heard()
-        except _CannotAsk as error:
-            rulings = _untold(str(error))
+            self._doubts += self._undertested_endpoints()
+        except _NoUsableEndpoint as error:
+            rulings = _inconclusive(str(error))
         finally:
             self.phase = "removing what was written"
             self.is_removing = True
-            for task in self._resting:
+            for task in self._finishing:
                 task.cancel()
             if self._is_bucket_ours:
                 await self._clean()
         return self._report(rulings)
 
     def without_verdict(self, reason: str) -> Report:
-        """What there is to tell after ``run`` failed."""
-        return self._report(_untold(reason))
+        """Return the report for a run that failed with an exception."""
+        return self._report(_inconclusive(reason))
 
     def _report(self, rulings: list[Ruling]) -> Report:
         endpoints = self._endpoints or self.plan.endpoints
@@ -174,8 +174,8 @@ class Run:
             extras=self.plan.extras, doubts=tuple(self._doubts),
         )  # fmt: skip
 
-    def _hardly_heard(self) -> Iterator[str]:
-        """Endpoints of which too little is known to say that anything held through them."""
+    def _undertested_endpoints(self) -> Iterator[str]:
+        """Describe the endpoints with too few successful requests to support a verdict."""
         for name in dict.fromkeys(one.name for one in self._endpoints):
             reasons = self.tally.troubles.get(name, Counter()).most_common(1)
             why = f" ({reasons[0][0]})" if reasons else ""
@@ -185,12 +185,15 @@ class Run:
             elif writes < ANSWERS_MIN:
                 yield f"{name}: only {writes} writes were acknowledged{why}"
 
-    # --- before ---
+    # --- setup ---
     def _store(self, endpoint: Endpoint) -> Store:
         return Store(endpoint, self.plan.credentials, self._bucket, timeout_s=self.plan.timeout_s)
 
     async def _prepare(self) -> list[Endpoint]:
-        """A bucket that every endpoint knows; the endpoints that answer. Raises: _CannotAsk, BucketInUse."""
+        """Set up the bucket, and return the endpoints that serve it.
+
+        Raises: _NoUsableEndpoint, BucketInUse.
+        """
         stores = [self._store(endpoint) for endpoint in self.plan.endpoints]
         try:
             if self._is_own_bucket:
@@ -203,25 +206,25 @@ class Run:
         troubles = [f"{endpoint.name}: {reason}" for endpoint, reason in found if reason]
         self._is_bucket_ours |= len(troubles) < len(found)
         if len(troubles) == len(found):
-            raise _CannotAsk("; ".join(troubles))
+            raise _NoUsableEndpoint("; ".join(troubles))
         self._doubts += troubles
         return [endpoint for endpoint, reason in found if not reason]
 
     async def _make_bucket(self, stores: list[Store]) -> None:
-        """Through the first endpoint that does it. Raises: _CannotAsk."""
+        """Create the bucket through the first endpoint that can. Raises: _NoUsableEndpoint."""
         reasons = []
         for store in stores:
-            was_ours, self._is_bucket_ours = self._is_bucket_ours, True  # an answer may get lost
+            was_ours, self._is_bucket_ours = self._is_bucket_ours, True  # the response may be lost
             made = await insist(partial(store.create_bucket, self.plan.credentials.region))
             if made.is_ok or "AlreadyOwnedByYou" in made.reason:
                 self._is_bucket_there = True
                 return
             self._is_bucket_ours = was_ours or made.fate is Fate.UNKNOWN
-            reasons.append(f"{store.endpoint.name}: {_words(made.reason, made.text)}")
-        raise _CannotAsk(f"no bucket can be made at {'; '.join(reasons)}")
+            reasons.append(f"{store.endpoint.name}: {_with_message(made.reason, made.text)}")
+        raise _NoUsableEndpoint(f"no bucket can be made at {'; '.join(reasons)}")
 
     async def _wait_for_bucket(self, store: Store) -> str:
-        """Empty when the endpoint lists the bucket; else why it is of no use. Raises: BucketInUse."""
+        """Return "" once the endpoint can list the bucket, or else why not. Raises: BucketInUse."""
         end = time.monotonic() + (_SHARED_S_MAX if self._is_own_bucket else 0.0)
         while True:
             listed = await insist(store.list_keys)
@@ -236,8 +239,9 @@ class Run:
                 break
             await asyncio.sleep(0.2)
         if is_shared and self._is_own_bucket:
-            return f"does not know the bucket made through {self.plan.endpoints[0].name}: another store?"
-        return _words(listed.reason, listed.text)
+            first = self.plan.endpoints[0].name
+            return f"does not know the bucket made through {first}: another store?"
+        return _with_message(listed.reason, listed.text)
 
     # --- load ---
     async def _load(self) -> None:
@@ -258,7 +262,7 @@ class Run:
         self._cells.clear()
 
     async def _until_over(self) -> None:
-        """Until the time is over and whoever breaks things has done, or until it is stopped."""
+        """Wait until the time is up and fault injection has ended, or until the run is stopped."""
         try:
             async with asyncio.timeout(self.plan.seconds):
                 await self._stopping.wait()
@@ -270,7 +274,7 @@ class Run:
             self._stopping.set()
 
     def _client(self, n: int) -> Client:
-        """Bound to one endpoint: where a node is silent, the clients of the others go on."""
+        """Create a client for one endpoint, so that a silent node stalls only its own clients."""
         endpoint = self._endpoints[n % len(self._endpoints)]
         return Client(
             f"client {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally,
@@ -282,7 +286,7 @@ class Run:
             family = client.random.choices(FAMILIES, [one.weight for one in FAMILIES])[0]
             cell = self._cell(family)
             if cell is None:
-                await asyncio.sleep(0)  # another family
+                await asyncio.sleep(0)  # try another workload
                 continue
             with cell.at_work():
                 await family.step(client, cell)
@@ -290,7 +294,7 @@ class Run:
                 self._stopping.set()
 
     def _cell(self, family: Family) -> Cell | None:
-        """One with room for another client; a full one is put to rest."""
+        """Return a cell that can take another client. A cell that is used up is retired."""
         now = time.monotonic()
         cell = self._cells.get(family.name)
         if cell is not None and (
@@ -313,39 +317,42 @@ class Run:
             cell = self._cells[family.name] = Cell(family.name, prefix, keys, started=now)
         return cell if cell.busy < family.clients_max else None
 
-    # --- rest ---
+    # --- finishing a cell ---
     def _retire(self, cell: Cell) -> None:
-        self._resting.append(asyncio.create_task(self._rest(cell)))
+        self._finishing.append(asyncio.create_task(self._finish_cell(cell)))
 
-    async def _rest(self, cell: Cell) -> None:
-        """Wait until it is quiet, read every key through every endpoint, judge, delete."""
+    async def _finish_cell(self, cell: Cell) -> None:
+        """Finish a cell: wait for its clients, do the final read, judge it and delete its keys."""
         await cell.is_quiet.wait()
         if not cell.ops:
             return
         await asyncio.sleep(self.plan.rest_s)
-        lookers = [
+        readers = [
             Client(
                 f"last look {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally, n
             )
             for n, endpoint in enumerate(self._endpoints)
         ]
         await take_last_look(
-            lookers, cell, seconds_max=self.plan.last_look_s_max, pause_s=self.plan.second_look_s
+            readers, cell, seconds_max=self.plan.last_look_s_max, pause_s=self.plan.second_look_s
         )
         async with self._judging:
             await asyncio.to_thread(self.judge.take, cell)
         for key in sorted({op.key for op in cell.ops if op.key in cell.keys}):
             await self._pacer.turn()
-            if (await lookers[0].store.delete(key)).fate is Fate.UNKNOWN:
-                break  # the cleaning at the end asks all endpoints
-        for looker in lookers:
-            looker.store.close()
+            if (await readers[0].store.delete(key)).fate is Fate.UNKNOWN:
+                break  # the final cleanup tries every endpoint
+        for reader in readers:
+            reader.store.close()
 
-    # --- after ---
+    # --- cleanup ---
     async def _clean(self) -> None:
-        """Delete what was written, and the bucket if it was made here; else say that something is left."""
+        """Delete the run's data, and the bucket if the run created it. Note anything left
+        behind.
+        """
         self._cleaning = asyncio.create_task(self._clean_through_any())
-        seconds_max = self.plan.clean_s_min + self.elapsed_s  # at the rate at which it was written
+        # Deleting takes about as long as writing
+        seconds_max = self.plan.clean_s_min + self.elapsed_s
         try:
             await asyncio.wait([self._cleaning], timeout=0 if self._is_left else seconds_max)
         finally:
@@ -354,10 +361,10 @@ class Run:
         if is_clean is True:
             return
         what = "" if self._is_own_bucket else f"what is below {self._prefix} in "
-        told = "could not be removed: please do it"
+        advice = "could not be removed: please do it"
         if not self._is_bucket_there:
-            told = "was asked for, and perhaps never made: remove it if it is there"
-        self.notes.append(f"{what}bucket {self._bucket} {told}")
+            advice = "was asked for, and perhaps never made: remove it if it is there"
+        self.notes.append(f"{what}bucket {self._bucket} {advice}")
 
     async def _clean_through_any(self) -> bool:
         for endpoint in self._endpoints or self.plan.endpoints:
@@ -370,14 +377,14 @@ class Run:
         return False
 
 
-def _untold(reason: str) -> list[Ruling]:
+def _inconclusive(reason: str) -> list[Ruling]:
     return [
         Ruling(property=one, verdict=Verdict.INCONCLUSIVE, answers=0, reason=reason)
         for one in Property
     ]
 
 
-def _words(reason: str, document: str) -> str:
-    """The reason and what the store says about it."""
+def _with_message(reason: str, document: str) -> str:
+    """Append the store's error message, if there is one, to ``reason``."""
     message = xml_text(document, "Message")
     return f"{reason} ({message})" if message else reason

@@ -1,4 +1,4 @@
-"""The few S3 operations that a check needs, and what may be concluded from each answer."""
+"""The S3 operations that a run needs, and the interpretation of their responses."""
 
 from __future__ import annotations
 
@@ -23,26 +23,26 @@ from sos.tools.prove.client import (
     encode_key,
 )
 
-_ANSWER_BYTES_MAX = 32 * 1024 * 1024  # nothing that is written here has more than 6 MiB
+_ANSWER_BYTES_MAX = 32 * 1024 * 1024  # no object of a run exceeds 6 MiB
 Headers = tuple[tuple[str, str], ...]
 _NOT_KNOWN = frozenset(
     {"NotImplemented", "MethodNotAllowed", "NotSupported", "UnsupportedOperation"}
 )
-# 404 of these codes tells the state; any other is about the bucket or the address.
+# A 404 with one of these codes describes the key. Any other concerns the bucket or the address.
 _ABSENT = frozenset({"NoSuchKey", "NoSuchUpload", "NoSuchVersion", "NotFound"})
-NO_BUCKET = "404 NoSuchBucket"  # a reason
-_LOST = "connection lost before the answer"  # another one
+NO_BUCKET = "404 NoSuchBucket"  # a value of ``Outcome.reason``
+_LOST = "connection lost before the answer"  # a value of ``Outcome.reason``
 _TRIES_MAX = 5
 _BAD_PARTS = frozenset({"InvalidPart", "InvalidPartOrder"})
 
 
 class Fate(Enum):
-    """What came of a request."""
+    """What is known about the effect of a request."""
 
-    TOLD = "told"  # it took effect, or the answer tells why the state did not allow it
-    REFUSED = "refused"  # no effect, and nothing about the state
-    UNSUPPORTED = "unsupported"  # the store says that it cannot do this
-    UNKNOWN = "unknown"  # it may have taken effect, or may still
+    TOLD = "told"  # it took effect, or the response says why the state did not allow it
+    REFUSED = "refused"  # it had no effect, and the response says nothing about the state
+    UNSUPPORTED = "unsupported"  # the store does not implement it
+    UNKNOWN = "unknown"  # it may have taken effect, or may do so later
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +55,11 @@ class Entry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """``result``: "ok", or "404", "412", "400" where the state did not allow it. ``reason``: of any other fate, in a few words."""
+    """The interpreted response to one request.
+
+    A definite outcome has a ``result``: "ok", or "404", "412" or "400" if the state did not allow
+    the request. Any other outcome has a short ``reason``.
+    """
 
     fate: Fate
     result: str = ""
@@ -65,15 +69,15 @@ class Outcome:
     size: int = 0
     text: str = ""
     entries: dict[str, Entry] = field(default_factory=dict)
-    repeated: tuple[str, ...] = ()  # keys of more than one entry
+    repeated: tuple[str, ...] = ()  # keys that were listed more than once
     is_truncated: bool = False  # another page follows
     next_token: str = ""
-    # Perhaps not the store's own answer, but that of a machine in front of it.
+    # The response may have come from a proxy in front of the store.
     is_doubtful: bool = False
 
     @property
     def is_busy(self) -> bool:
-        """Whether the same may succeed a little later."""
+        """Whether the same request may succeed a little later."""
         return self.reason[:3] in ("429", "500", "503")
 
     @property
@@ -83,7 +87,10 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """Where a store is asked. ``name``: as a person told it. ``refuses_by_503``: it promises that such a write had no effect."""
+    """The address of a store. ``name`` is the address as the user gave it.
+
+    ``refuses_by_503`` means that the store guarantees that a write answered with 503 had no effect.
+    """
 
     name: str
     host: str
@@ -93,7 +100,7 @@ class Endpoint:
 
 
 def parse_endpoint(text: str, tls: ssl.SSLContext) -> Endpoint:
-    """An endpoint from ``http://HOST[:PORT]`` or ``https://...``. Raises: ValueError."""
+    """Parse ``http://HOST[:PORT]`` or ``https://HOST[:PORT]``. Raises: ValueError."""
     parts = urlsplit(text if "://" in text else f"http://{text}")
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"{text!r} is no endpoint: write http://HOST:PORT or https://HOST:PORT")
@@ -111,13 +118,13 @@ def parse_endpoint(text: str, tls: ssl.SSLContext) -> Endpoint:
 
 
 def xml_text(document: str, tag: str) -> str:
-    """The text of the first element of that name; empty without one."""
+    """Return the text of the first element named ``tag``, or "" if there is none."""
     found = re.search(rf"<{tag}>([^<]*)</{tag}>", document)
     return _printable(html.unescape(found[1])) if found else ""
 
 
 def xml_rows(document: str, element: str) -> Iterator[str]:
-    """What is in each element of that name, in time that grows with the document only, whatever is in it."""
+    """Yield the content of each ``element``, in linear time for any document."""
     for piece in document.split(f"</{element}>")[:-1]:
         _, is_begun, row = piece.partition(f"<{element}>")
         if is_begun:
@@ -125,17 +132,17 @@ def xml_rows(document: str, element: str) -> Iterator[str]:
 
 
 def _printable(text: str) -> str:
-    """A store's words, which a terminal may be shown."""
+    """Replace control characters, so that text from the store is safe to print."""
     return "".join(one if one.isprintable() else " " for one in text)
 
 
 def _strong(etag: str) -> str:
-    """Without quotes, nor the mark of weakness that a proxy may add: S3 has no weak ones."""
+    """Strip the quotes, and the weak prefix that a proxy may add. S3 has no weak ETags."""
     return etag.removeprefix("W/").strip('"')
 
 
 def _number(text: str) -> int | None:
-    """None where it is no number that any object or part has (``str.isdigit`` takes more than ``int`` does)."""
+    """Parse a size or a part number, or return None. ``str.isdigit`` would accept too much."""
     return int(text) if re.fullmatch("[0-9]{1,18}", text) else None
 
 
@@ -150,7 +157,10 @@ def _entries(document: str, element: str, key_tag: str) -> list[tuple[str, Entry
 
 
 class Store:
-    """One client's connection to one endpoint, with a bucket. Every call is one attempt and raises nothing."""
+    """One client's connection to a bucket at one endpoint.
+
+    Each call makes a single attempt, and reports a failure in its outcome instead of raising.
+    """
 
     def __init__(
         self, endpoint: Endpoint, credentials: Credentials, bucket: str, *, timeout_s: float
@@ -188,7 +198,7 @@ class Store:
         return _needs(await self._ask("PUT", key, headers=(header,)), "CopyObjectResult")
 
     async def list_keys(self, prefix: str = "", token: str = "") -> Outcome:
-        """One page: the first, or the one that ``token`` stands for."""
+        """List the first page, or the page of the continuation ``token``."""
         after = f"continuation-token={quote(token, safe='')}&" if token else ""
         query = f"{after}list-type=2&prefix={quote(prefix, safe='')}"
         outcome = await self._ask("GET", query=query)
@@ -196,7 +206,7 @@ class Store:
 
     # --- uploads ---
     async def create_upload(self, key: str) -> Outcome:
-        """``text`` is the upload id."""
+        """Create an upload. The outcome's ``text`` is the upload id."""
         outcome = _needs(await self._ask("POST", key, query="uploads"), "UploadId")
         return _with_text(outcome, xml_text(outcome.text, "UploadId"))
 
@@ -205,7 +215,7 @@ class Store:
         return await self._ask("PUT", key, query=query, body=body)
 
     async def list_parts(self, key: str, upload: str) -> Outcome:
-        """``entries`` by part number."""
+        """List the parts. The outcome's ``entries`` are keyed by part number."""
         outcome = await self._ask("GET", key, query=f"uploadId={quote(upload, safe='')}")
         listed = _listed(outcome, "ListPartsResult", "Part", "PartNumber")
         if any(_number(number) is None for number in listed.entries):
@@ -229,7 +239,7 @@ class Store:
     # --- the bucket ---
     async def create_bucket(self, region: str) -> Outcome:
         body = ""
-        if region != "us-east-1":  # there the element must be missing (S3 API: CreateBucket)
+        if region != "us-east-1":  # CreateBucket requires the element to be absent for us-east-1
             inner = f"<LocationConstraint>{region}</LocationConstraint>"
             body = f"<CreateBucketConfiguration>{inner}</CreateBucketConfiguration>"
         return await self._ask("PUT", body=body.encode())
@@ -238,7 +248,7 @@ class Store:
         return await self._ask("DELETE")
 
     async def look(self, query: str) -> Outcome:
-        """A GET of the bucket; ``text`` is the document."""
+        """Send a GET for the bucket. The outcome's ``text`` is the response document."""
         return await self._ask("GET", query=query)
 
     # --- one attempt ---
@@ -261,7 +271,7 @@ class Store:
         except ConnectionLost as error:
             if error.sent:
                 return Outcome(fate=Fate.UNKNOWN, reason=_LOST)
-            return Outcome(fate=Fate.REFUSED, reason=_in_short(error))
+            return Outcome(fate=Fate.REFUSED, reason=_connect_failure(error))
         except TimeoutError:
             return Outcome(fate=Fate.UNKNOWN, reason=f"no answer within {self._timeout_s:.0f} s")
         is_object = method == "GET" and bool(key) and not query
@@ -273,7 +283,7 @@ class Store:
 
 
 async def insist(ask: Callable[[], Awaitable[Outcome]]) -> Outcome:
-    """Ask again, a few times, while the store is busy or the connection gets lost: for what must not fail by chance."""
+    """Retry a few times while the store is busy or the connection is lost."""
     outcome = await ask()
     for attempt in range(_TRIES_MAX - 1):
         if not outcome.is_busy and outcome.reason != _LOST:
@@ -283,7 +293,7 @@ async def insist(ask: Callable[[], Awaitable[Outcome]]) -> Outcome:
     return outcome
 
 
-def _in_short(error: ConnectionLost) -> str:
+def _connect_failure(error: ConnectionLost) -> str:
     cause = error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
         return f"certificate not trusted ({cause.verify_message}): --ca FILE or --insecure"
@@ -303,10 +313,11 @@ def _in_short(error: ConnectionLost) -> str:
 def judge_answer(
     answer: Answer, *, is_about_key: bool, is_object: bool = False, is_head: bool = False
 ) -> Outcome:
-    """What may be concluded. 503 is unknown: S3 promises nowhere that such a write had no effect.
+    """Interpret a response. A 503 is unknown, because S3 does not promise that it had no effect.
 
-    ``is_object``: a success has the object's bytes, and no document, as its body. A 404 without an S3 code is nobody's
-    word: load balancers answer so when no server is left. The one to a HEAD never has a code, but S3's request id.
+    ``is_object`` means that the body of a success is object data, not XML. A 404 without an S3
+    error code proves nothing, because load balancers send it when they have no backend. The 404 for
+    a HEAD never has a code, so S3's request id identifies it instead.
     """
     status = answer.status
     text = "" if is_object and status < 300 else answer.body.decode(errors="replace")
@@ -338,7 +349,7 @@ def judge_answer(
 
 
 def _needs(outcome: Outcome, element: str) -> Outcome:
-    """A success whose document is another one tells nothing."""
+    """Treat a success as unknown if its document lacks ``element``."""
     if outcome.is_ok and f"<{element}" not in outcome.text:
         return Outcome(fate=Fate.UNKNOWN, reason=f"200 without a {element}")
     return outcome

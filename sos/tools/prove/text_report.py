@@ -1,4 +1,4 @@
-"""What is said of a whole run, in the terminal and on the page alike: no more than was seen."""
+"""The sentences that summarize a run, shared by the terminal output and the HTML report."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from sos.tools.prove.verdict import Ruling, Verdict
 
 
 def headline(report: Report) -> str:
-    """The verdict in one line."""
-    broken = [WORDS[one.property].lie for one in report.rulings if is_breach(report, one)]
+    """Return the overall verdict as one line."""
+    broken = [WORDS[one.property].failure for one in report.rulings if is_breach(report, one)]
     if broken:
         return f"This store broke its word: {', '.join(broken)}"
     if report.verdict is Verdict.INCONCLUSIVE:
@@ -20,24 +20,24 @@ def headline(report: Report) -> str:
 
 
 def title_of(report: Report, one: Property) -> str:
-    """The name of a property, and whether it counts."""
+    """Return the title of a property, marked as an extra if it does not affect the verdict."""
     return f"Extra: {WORDS[one].title}" if one in report.extras else WORDS[one].title
 
 
 def is_breach(report: Report, ruling: Ruling) -> bool:
-    """Whether S3 promises what was violated."""
+    """Whether the property is violated, and S3 promises it."""
     return ruling.verdict is Verdict.VIOLATED and ruling.property not in report.extras
 
 
 def verdict_on(report: Report, ruling: Ruling) -> str:
-    """The verdict as it is told: where nothing was promised nothing is violated."""
+    """Return the verdict's label. A property that S3 does not promise is never called violated."""
     if ruling.verdict is Verdict.VIOLATED and not is_breach(report, ruling):
         return "not kept, and not promised by S3"
     return ruling.verdict.value
 
 
 def basis(report: Report) -> str:
-    """What the verdict rests on."""
+    """Describe the amount of work that the verdict is based on."""
     endpoints = ", ".join(report.endpoints)
     return (
         f"{report.operations:,} operations on {report.keys:,} keys by {report.clients} clients "
@@ -46,44 +46,45 @@ def basis(report: Report) -> str:
 
 
 def broken_meanwhile(report: Report) -> str:
-    """The faults that took effect while the clients asked; empty without any."""
+    """List the faults that took effect during the run, or return "" if there were none."""
     told = ", ".join(f"{name} {count}" for name, count in sorted(report.faults.items()))
     return f"Broken meanwhile: {told}" if told else ""
 
 
 def limits(report: Report) -> list[str]:
-    """What the verdicts mean, what was not looked at, and what happened besides."""
+    """Explain what the verdicts mean and what was not tested, followed by the run's notes."""
     found = [
-        "Held: no answer of this run contradicts it. That is no proof: another load, another fault or a longer run may."
+        "Held: no response in this run contradicts it. That is no proof: another load, another "
+        "fault or a longer run may."
     ]
     if report.verdict is Verdict.VIOLATED:
         found.append(
-            "Violated: no order of the operations explains what the clients were told. That is a proof, "
+            "Violated: no order of the operations explains the responses. That is a proof, "
             "as long as the clients' clock did not go back."
         )
     if report.extras:
         found.append(
-            "Extra: S3 promises no single moment for several keys, or for an upload and its key. It changes neither the verdict "
-            "nor the exit code."
+            "Extra: S3 does not promise atomicity across keys, or across an upload and its key. "
+            "An extra changes neither the verdict nor the exit code."
         )
     if len(report.endpoints) == 1:
-        found.append(
-            "Only one endpoint was asked: what other nodes of the store answer was not seen."
-        )
+        found.append("Only one endpoint was asked: the store's other nodes were not tested.")
     if not report.faults:
         found.append(
-            "Nothing was broken on purpose: how the store behaves when nodes or links fail was not seen."
+            "No faults were injected: the store's behaviour when nodes or links fail was not "
+            "tested."
         )
     if report.undecided:
         found.append(
-            f"{report.undecided} histories were too tangled to judge; what they are about is not called held."
+            f"{report.undecided} histories were too tangled to judge; their properties are not "
+            "reported as held."
         )
     found += [f"Not tried as it should have been: {doubt}." for doubt in report.doubts]
     return found + [f"Note: {note}" for note in report.notes]
 
 
 def reason_rows(report: Report) -> list[tuple[str, int]]:
-    """Answers other than success, "not there" and "condition does not hold", the most frequent first."""
+    """Return the most frequent responses other than success, 404 and a failed condition."""
     reasons: Counter[str] = Counter()
     for (_, _, reason), count in report.tally.reasons.items():
         reasons[reason] += count
@@ -91,7 +92,7 @@ def reason_rows(report: Report) -> list[tuple[str, int]]:
 
 
 def not_served(report: Report) -> list[str]:
-    """A line for each endpoint that failed requests: the verdicts rest on the other answers."""
+    """Return a line for each endpoint with failed requests, which the verdicts do not cover."""
     return [
         f"Not served by {name}: "
         + ", ".join(f"{why} ({count:,})" for why, count in reasons.most_common(3))

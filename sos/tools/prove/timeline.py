@@ -1,4 +1,4 @@
-"""A history as a picture: a time line for each client, as SVG. Only the order is to scale."""
+"""Draws a history as an SVG timeline with one lane per client. It shows order, not duration."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from html import escape
 from sos.tools.prove.explanation import Line, Story
 
 _LEFT = 150  # pixels
-_STEP_MIN = 58  # room for a time
-_LETTER = 7.4  # a little more than a letter of the text in bars takes
+_STEP_MIN = 58  # wide enough for a time label
+_LETTER = 7.4  # slightly more than the width of a character in a bar
 _LANE = 62
 _TOP = 34
 
 
 def draw(story: Story) -> str:
-    """An ``<svg>`` element; its colours are the classes ``write``, ``read``, ``wrong`` of the page."""
+    """Return an ``<svg>`` element that uses the CSS classes ``write``, ``read`` and ``wrong``."""
     lanes = list(dict.fromkeys((line.who, line.through) for line in story.lines))
     place = _places(story)
     width = max([*place.values(), *(place[one.start] + _width(one) for one in story.lines)]) + 30
@@ -37,7 +37,7 @@ def draw(story: Story) -> str:
 
 
 def _places(story: Story) -> dict[float, int]:
-    """Where each moment stands: in order, and every bar has room for its text."""
+    """Assign increasing x coordinates to the times, so that every bar fits its text."""
     moments = sorted({t for line in story.lines for t in (line.start, line.stop) if t is not None})
     place: dict[float, int] = {}
     at = _LEFT - _STEP_MIN
@@ -57,14 +57,15 @@ def _bar(line: Line, place: dict[float, int], y: int, width: int) -> list[str]:
     kind = "wrong" if line.is_culprit else "read" if line.is_read else "write"
     open_end = " open" if line.stop is None else ""
     return [
-        f'<rect class="bar {kind}{open_end}" x="{x}" y="{y + 8}" width="{end - x}" height="42" rx="6"/>',
+        f'<rect class="bar {kind}{open_end}" x="{x}" y="{y + 8}" width="{end - x}" '
+        'height="42" rx="6"/>',
         f'<text class="what {kind}" x="{x + 8}" y="{y + 25}">{escape(line.what)}</text>',
         f'<text class="answer {kind}" x="{x + 8}" y="{y + 42}">→ {escape(line.answer)}</text>',
     ]
 
 
 def format_time(seconds: float) -> str:
-    """Milliseconds, from a second on seconds."""
+    """Format a duration in milliseconds, or in seconds from one second up."""
     return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.2f} s"
 
 

@@ -1,7 +1,7 @@
-"""Looks for one order that explains a history, depth first (Wing and Gong 1993, with Lowe's memory of what was tried).
+"""Searches depth first for one linearization (Wing and Gong 1993, with Lowe's memoization).
 
-``linearizability`` keeps all orders, and gives up where twenty writes waited for one election. They take effect in about
-the order of their calls, so trying that first soon finds one.
+``linearizability`` tracks all orders, and gives up when, say, twenty writes were waiting for one
+election. Such writes take effect roughly in call order, so trying that order first is fast.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ _TRIES_MAX = 500_000
 
 
 def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
-    """True proves ``group`` linearizable; False may also mean that it gave up."""
+    """Return True if ``group`` is linearizable. False may also mean that the search gave up."""
     ops = [op for op in group if op.returned is not None or op.kind not in READS]
     ops.sort(key=lambda op: inf if op.returned is None else op.returned)
     registers = sorted({name for op in ops for name in op.touched()})
     index = {name: at for at, name in enumerate(registers)}
     steps = [steps_for(op, index) for op in ops]
     shown = [noticed_values([replace(op, condition="", parts=())]) - {UNSEEN} for op in ops]
-    # A state, and a bit for each op that is placed.
+    # A search node is a state, and a bit set of the linearized operations.
     start: tuple[State, int] = ((None,) * len(registers), 0)
     stack, tried = [start], {start}
     while stack and len(tried) < tries_max:
@@ -32,10 +32,10 @@ def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
         left = [n for n in range(len(ops)) if not placed >> n & 1]
         due = ops[left[0]].returned if left else None
         if due is None:
-            return True  # the rest may never have taken effect
+            return True  # the remaining operations may never have taken effect
         at_hand = {*state, *(value for n in left for value in (ops[n].value, *ops[n].choices))}
         if not all(shown[n] <= at_hand for n in left):
-            continue  # a value is gone for good that somebody has yet to see
+            continue  # a remaining operation observed a value that can no longer appear
         moves = [
             (n, after)
             for n in left

@@ -1,4 +1,4 @@
-"""Turns the histories of cells into verdicts, and never claims more than was seen."""
+"""Turns the histories of cells into one verdict per property, claiming only what was observed."""
 
 from __future__ import annotations
 
@@ -30,16 +30,17 @@ from sos.tools.prove.s3 import Fate
 from sos.tools.prove.total_order import finds_order
 from sos.tools.prove.workload import Tally
 
-# Fewer answers than this are an anecdote.
+# A property needs at least this many checked responses to count as held.
 ANSWERS_MIN = 10
-# Groups that are taken apart to find the lie; after them only those that the lies found so far do not explain.
+# This many violating groups are analyzed. After that, a group is analyzed only if the violations
+# found so far do not explain it.
 _SUSPECTS_MAX = 20
-_TAKEN_APART_MAX = 60  # in all: each may take seconds
-_TRIES_MAX = 20_000  # whether refused writes explain something: there may be many
-_ORDERS_MAX = 200_000  # beginnings of an order, where not all can be tried
-_MIXED_MAX = 3  # of those that break nothing but extras, and only the same ones
-# The requests, with their condition, that a property needs an answer to.
-_ASKED: dict[Property, tuple[tuple[Kind, str], ...]] = {
+_ANALYZED_MAX = 60  # the overall limit, because each analysis may take seconds
+_TRIES_MAX = 20_000  # bounds each check of whether refused writes explain a violation
+_ORDERS_MAX = 200_000  # bounds the depth-first search after the full search gave up
+_MIXED_MAX = 3  # groups to analyze that violate only the same extras
+# The requests that each property depends on, with their kind of condition.
+_REQUIRED_REQUESTS: dict[Property, tuple[tuple[Kind, str], ...]] = {
     Property.KEPT: ((Kind.PUT, ""), (Kind.GET, "")),
     Property.DELETED: ((Kind.DELETE, ""), (Kind.GET, "")),
     Property.GET: ((Kind.GET, ""),),
@@ -55,14 +56,14 @@ _ASKED: dict[Property, tuple[tuple[Kind, str], ...]] = {
     Property.LIST: ((Kind.LIST, ""),),
     Property.LIST_AT_ONCE: ((Kind.LIST, ""),),
 }
-# What S3 may refuse because of the state.
+# The properties whose requests S3 may refuse because of the state.
 _REFUSABLE = (
     Property.CREATE, Property.SWAP, Property.CONDITIONAL_DELETE, Property.COPY, Property.MULTIPART,
 )  # fmt: skip
-# Without them it is no store.
+# Every store must support these, so they are never reported as unsupported.
 _INDISPENSABLE = frozenset({Property.KEPT, Property.DELETED, Property.GET, Property.ETAG})
-# Refusals and "not there" alone say too little of these.
-_MUST_SUCCEED = frozenset(_ASKED) - {Property.DELETED, Property.ETAG}
+# Refusals and 404s alone are too little evidence for these.
+_MUST_SUCCEED = frozenset(_REQUIRED_REQUESTS) - {Property.DELETED, Property.ETAG}
 
 
 class Verdict(Enum):
@@ -74,7 +75,11 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """What breaks a property. ``note``: what is wrong with the culprit's answer by itself; ``history``: where it was found."""
+    """The evidence against a property.
+
+    ``note`` is set if the culprit's response is wrong on its own. ``history`` is the group in which
+    the violation was found.
+    """
 
     violation: Violation
     note: str = ""
@@ -83,7 +88,10 @@ class Finding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ruling:
-    """What is said of one property. ``answers``: how many were checked; ``times``: how many histories break it."""
+    """The verdict on one property.
+
+    ``answers`` counts the checked responses, and ``times`` the histories that violate the property.
+    """
 
     property: Property
     verdict: Verdict
@@ -95,33 +103,35 @@ class Ruling:
 
 @dataclass(slots=True)
 class Judge:
-    """Takes cells that have come to rest. ``take`` and ``rule`` may take seconds: call them off the event loop."""
+    """Checks finished cells. Call ``take`` and ``rule`` in a thread: they may take seconds."""
 
-    answers: Counter[Property] = field(default_factory=Counter)  # that decide it
-    successes: Counter[Property] = field(default_factory=Counter)  # of them: no refusal, no 404
-    # By endpoint: GETs that could be judged, and acknowledged PUTs.
+    answers: Counter[Property] = field(default_factory=Counter)  # responses that are evidence
+    successes: Counter[Property] = field(default_factory=Counter)  # those without a refusal or 404
+    # By endpoint: the GETs that could be checked, and the acknowledged PUTs.
     heard: Counter[tuple[str, Kind]] = field(default_factory=Counter)
     keys: int = 0
     operations: int = 0
     undecided: int = 0
-    unread: set[tuple[Property, str]] = field(default_factory=set)  # with the key
-    joined: int = 0  # uploads of several parts whose object was read
-    unexplained: int = 0  # groups that no order explains
-    unexamined: int = 0  # of them: they break more than is known, and were not taken apart
-    _tangled: set[Property] = field(default_factory=set)  # by what stayed undecided
+    unread: set[tuple[Property, str]] = field(default_factory=set)  # keys without a final read
+    joined: int = 0  # uploads with several parts whose object was read
+    unexplained: int = 0  # groups that are not linearizable
+    unexamined: int = 0  # such groups that showed a new violation, but were not analyzed
+    _undecided_properties: set[Property] = field(
+        default_factory=set
+    )  # properties with an undecided group
     _direct: list[tuple[Property, Finding]] = field(default_factory=list)
     _suspects: list[list[Op]] = field(default_factory=list)
-    _mixed: list[list[Op]] = field(default_factory=list)  # these break nothing but extras
+    _mixed: list[list[Op]] = field(default_factory=list)  # groups that violate only extras
     _found: list[tuple[Property, Finding]] = field(default_factory=list)
 
     def take(self, cell: Cell) -> None:
-        """Judge what happened in ``cell``."""
+        """Check the history of ``cell``."""
         self.keys += len(cell.keys)
         self.operations += len(cell.ops)
         self.heard.update(
             (op.node, Kind.PUT) for op in cell.ops if op.kind is Kind.PUT and op.answer == "ok"
         )
-        self._take_plain_lies(cell)
+        self._take_flaws(cell)
         self.answers[Property.ETAG] += sum(1 for _ in cell.comparable_labels())
         self.unread.update((_written(op), op.key) for op in cell.unread())
         for group in groups(cell.history()):
@@ -132,93 +142,105 @@ class Judge:
             if is_explained:
                 self._count(group, set(Property))
             elif is_explained is None:
-                self._leave_open(group)
+                self._take_undecided(group)
             else:
                 self._take_broken(group, cell)
 
     def broken(self) -> set[Property]:
-        """What is known to be violated so far."""
-        found = {one for one, _ in self._direct} | self._liars()
+        """Return the properties that are known to be violated so far."""
+        found = {one for one, _ in self._direct} | self._certainly_broken()
         return found - BY_ETAG if Property.ETAG in found else found
 
     def rule(self, tally: Tally) -> list[Ruling]:
-        """The verdict on each property."""
-        liars = self._liars()
-        if liars:  # known only now: others may have been blamed for not fitting to them
+        """Return the verdict on each property."""
+        known_broken = self._certainly_broken()
+        if (
+            known_broken
+        ):  # analyze again: a correct response may have been blamed before these were known
             self._found.clear()
             for group in (*self._suspects, *self._mixed):
-                self._take_apart(group, liars)
+                self._analyze(group, known_broken)
         return [self._rule_on(one, tally) for one in Property]
 
     def _take_broken(self, group: list[Op], cell: Cell) -> None:
-        """No order explains ``group``."""
+        """Record a group that is not linearizable."""
         self.unexplained += 1
         try:
             is_mixed = breaks_only_extras(group)
         except Undecided:
             is_mixed = False
-        if not is_mixed and self._take_done_refusal(group, cell):
+        if not is_mixed and self._blame_refused_write(group, cell):
             return
         if is_mixed:
-            alike = [one for one in self._mixed if _several(one) == _several(group)]
+            alike = [
+                one
+                for one in self._mixed
+                if _multi_register_kinds(one) == _multi_register_kinds(group)
+            ]
             is_one_more = len(alike) < _MIXED_MAX
         else:
             is_one_more = len(self._suspects) < _SUSPECTS_MAX
-        if is_one_more or self._is_news(group):
+        if is_one_more or self._is_new_violation(group):
             (self._mixed if is_mixed else self._suspects).append(group)
-            self._count(group, self._take_apart(group, self._liars()))
+            self._count(group, self._analyze(group, self._certainly_broken()))
         elif is_mixed:
             self._count(group, set(Property) - EXTRAS)
 
-    def _leave_open(self, group: list[Op]) -> None:
-        """A lie may be in it: nothing that its answers could have broken has held."""
+    def _take_undecided(self, group: list[Op]) -> None:
+        """Record an undecided group. No property that it could violate may be reported as held."""
         self.undecided += 1
-        self._tangled.update({one for _, decided in decisions(group) for one in decided})
-        if any(op.at_rest for op in group):  # a write that is lost looks like one that was deleted
-            self._tangled.update({Property.KEPT, Property.DELETED})
+        self._undecided_properties.update(
+            {one for _, decided in decisions(group) for one in decided}
+        )
+        if any(op.at_rest for op in group):  # a lost write looks like a deleted one
+            self._undecided_properties.update({Property.KEPT, Property.DELETED})
 
-    def _is_news(self, group: list[Op]) -> bool:
-        """Whether ``group`` shows a further lie, and there is time left to find out which."""
+    def _is_new_violation(self, group: list[Op]) -> bool:
+        """Whether ``group`` shows a new violation, and the analysis budget is not used up."""
         try:
             if not breaks_more(group, frozenset(one for one, _ in self._found)):
                 return False
         except Undecided:
-            self._leave_open(group)
+            self._take_undecided(group)
             return False
-        has_time = len(self._suspects) + len(self._mixed) < _TAKEN_APART_MAX
+        has_time = len(self._suspects) + len(self._mixed) < _ANALYZED_MAX
         self.unexamined += not has_time
         return has_time
 
-    def _count(self, group: list[Op], believed: set[Property]) -> None:
-        """Answers about keys that nobody could write, or nobody could read, say nothing."""
+    def _count(self, group: list[Op], trusted: set[Property]) -> None:
+        """Count a group's evidence. A group without a successful write or a read has none."""
         if not any(op.kind in WRITES and op.value and op.answer == "ok" for op in group):
             return
         for op, decided in decisions(group):
-            self.answers.update(decided & believed)
+            self.answers.update(decided & trusted)
             if op.kind is Kind.GET:
-                self.heard[op.node, Kind.GET] += bool(decided & believed)
-            if Property.MULTIPART in decided & believed and len(op.parts) > 1:
+                self.heard[op.node, Kind.GET] += bool(decided & trusted)
+            if Property.MULTIPART in decided & trusted and len(op.parts) > 1:
                 self.joined += 1
             if op.listed or (op.answer is not None and op.answer not in REFUSALS):
-                self.successes.update(decided & believed)
+                self.successes.update(decided & trusted)
 
-    def _take_apart(self, group: list[Op], liars: frozenset[Property]) -> set[Property]:
-        """Adds what ``group`` breaks; what it still speaks for."""
-        broken, believed = find_broken(group, liars)
-        if not broken and not believed >= {one for one in Property if NEEDS.get(one) not in liars}:
-            found = shortest(group)  # too tangled to tell more
+    def _analyze(self, group: list[Op], known_broken: frozenset[Property]) -> set[Property]:
+        """Record the properties that ``group`` violates, and return those that it supports."""
+        broken, trusted = find_broken(group, known_broken)
+        if not broken and not trusted >= {
+            one for one in Property if NEEDS.get(one) not in known_broken
+        }:
+            found = shortest(group)  # too complex to attribute more precisely
             broken = {} if found is None else {property_of(found.culprit): found}
         self._found += [
             (one, Finding(violation=violation, history=group)) for one, violation in broken.items()
         ]
-        return believed if Property.KEPT in believed else set()
+        return trusted if Property.KEPT in trusted else set()
 
-    def _liars(self) -> frozenset[Property]:
-        """What is broken without any doubt."""
+    def _certainly_broken(self) -> frozenset[Property]:
+        """Return the properties whose violation is certain."""
         return frozenset(one for one, found in self._found if is_plain(one, found.violation))
 
-    def _plainer(self, one: Property, finding: Finding) -> Finding:
-        """The same lie as plainly as possible: only for the one that is shown, for it may take seconds."""
+    def _simplify(self, one: Property, finding: Finding) -> Finding:
+        """Simplify a finding. This may take seconds, so it is done only for the one that is
+        shown.
+        """
         if finding.history is None:
             return finding
         plain = find_plain(finding.history, one)
@@ -226,8 +248,8 @@ class Judge:
             return finding
         return min(Finding(violation=plain), finding, key=lambda found: _effort(one, found))
 
-    def _take_plain_lies(self, cell: Cell) -> None:
-        """Answers that are wrong without any order of events."""
+    def _take_flaws(self, cell: Cell) -> None:
+        """Record the responses that are wrong in every order of operations."""
         by_value = {op.value: op for op in cell.ops if op.kind in WRITES and op.value}
         for flaw in (*cell.flaws, *cell.wrong_labels()):
             if not flaw.is_lost:
@@ -258,8 +280,8 @@ class Judge:
             note = f"shows {write.value}, which was refused"
             self._direct.append((Property.REFUSED, Finding(violation=violation, note=note)))
 
-    def _take_done_refusal(self, group: list[Op], cell: Cell) -> bool:
-        """Whether ``group`` is explained as soon as refused writes may have been done: that is the lie, then."""
+    def _blame_refused_write(self, group: list[Op], cell: Cell) -> bool:
+        """If applying refused writes makes ``group`` linearizable, record that and return True."""
         refused = {op.id: op for op in cell.refused()}
         ids = {op.id for op in group}
         whole = next(
@@ -280,20 +302,20 @@ class Judge:
             done = next(explaining, suspects[-1])
         except Undecided:
             return False
-        as_told = next(op for op in cell.ops if op.id == done.id)
-        violation = replace(found, ops=(*found.ops, as_told))
+        original = next(op for op in cell.ops if op.id == done.id)
+        violation = replace(found, ops=(*found.ops, original))
         self._direct.append((Property.REFUSED, Finding(violation=violation)))
         self._count(certain, set(Property))
         return True
 
     def _doubt_on(self, one: Property, *, has_failed: bool) -> str:
-        """What was not seen, however many answers there are; empty if nothing is missing.
+        """Return why the property cannot count as held despite its responses, or "".
 
-        ``has_failed``: some of its requests were not served.
+        ``has_failed`` means that some of its requests failed.
         """
         if self.unexamined:
             return f"{self.unexamined} broken histories were not taken apart"
-        if one in self._tangled:
+        if one in self._undecided_properties:
             return f"{self.undecided} histories were too tangled to judge"
         if has_failed and one in _MUST_SUCCEED and self.answers[one] and not self.successes[one]:
             return "it never succeeded"
@@ -309,13 +331,14 @@ class Judge:
         answers = self.answers[one]
         needed = Property.ETAG if one in BY_ETAG else NEEDS.get(one)
         if findings and one in BY_ETAG and needed in self.broken():
-            return _untold(one, answers, needed)
+            return _blocked_by(one, answers, needed)
         if findings:
-            best = self._plainer(one, min(findings, key=lambda finding: _effort(one, finding)))
+            best = self._simplify(one, min(findings, key=lambda finding: _effort(one, finding)))
             return Ruling(
-                property=one, verdict=Verdict.VIOLATED, answers=answers, times=len(findings), finding=best
+                property=one, verdict=Verdict.VIOLATED, answers=answers, times=len(findings),
+                finding=best
             )  # fmt: skip
-        asked = _ASKED.get(one, ())
+        asked = _REQUIRED_REQUESTS.get(one, ())
         reasons: Counter[str] = Counter()
         for (kind, condition, why), count in tally.reasons.items():
             if (kind, condition) in asked:
@@ -333,7 +356,7 @@ class Judge:
         if answers >= ANSWERS_MIN and not doubt:
             return Ruling(property=one, verdict=Verdict.HELD, answers=answers)
         if needed in self.broken():
-            return _untold(one, answers, needed)
+            return _blocked_by(one, answers, needed)
         few = f"only {answers} answers could be judged" if answers else "no answer could be judged"
         why = doubt or few
         return Ruling(
@@ -343,36 +366,36 @@ class Judge:
 
 
 def _is_explained(group: list[Op]) -> bool | None:
-    """Whether some order explains every answer; None: there are too many to try, and none was found."""
+    """Whether ``group`` is linearizable, or None if both searches gave up."""
     try:
         return find_culprit(group) is None
     except Undecided:
         return finds_order(group, tries_max=_ORDERS_MAX) or None
 
 
-def _untold(one: Property, answers: int, needed: Property) -> Ruling:
+def _blocked_by(one: Property, answers: int, needed: Property) -> Ruling:
     reason = f"cannot be told while this is violated: {WORDS[needed].title}"
     return Ruling(property=one, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason)
 
 
 def _written(op: Op) -> Property:
-    """Which property says that this write is kept."""
+    """Return the property that requires this write to be durable."""
     is_delete = op.kind in (Kind.DELETE, Kind.CONDITIONAL_DELETE)
     return Property.DELETED if is_delete else Property.KEPT
 
 
-def _several(group: list[Op]) -> set[Kind]:
-    """The kinds of ops in it that touch more than one key or upload: what an extra may be broken by."""
+def _multi_register_kinds(group: list[Op]) -> set[Kind]:
+    """Return the group's kinds of multi-register operation, which can violate an extra."""
     return {op.kind for op in group} & {Kind.COPY, Kind.LIST, Kind.COMPLETE}
 
 
 def _effort(one: Property, finding: Finding) -> tuple[bool, int]:
-    """Of a reader."""
+    """Rank a finding by how hard it is to read."""
     return not is_plain(one, finding.violation), len(finding.violation.ops)
 
 
 def worst(rulings: Iterable[Ruling]) -> Verdict:
-    """The verdict on the whole."""
+    """Return the overall verdict."""
     found = {ruling.verdict for ruling in rulings}
     for verdict in (Verdict.VIOLATED, Verdict.INCONCLUSIVE, Verdict.HELD):
         if verdict in found:

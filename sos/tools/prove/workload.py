@@ -1,4 +1,4 @@
-"""The clients: each asks one endpoint, one request at a time, and writes down what it did and what it was told."""
+"""The clients. Each sends one request at a time to one endpoint, and records every attempt."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from sos.tools.prove.history import NONE, UNMET, WRITES, Kind, Op, part_name
 from sos.tools.prove.recording import Cell, Flaw, Upload, value_name
 from sos.tools.prove.s3 import NO_BUCKET, Fate, Headers, Outcome, Store
 
-_SIZES = (0, 0, 0, 0, 3_000, 20_000)  # stores treat small and larger bodies in different ways
-_PAGES_MAX = 10  # of a LIST of three keys
+_SIZES = (0, 0, 0, 0, 3_000, 20_000)  # stores handle small and large bodies differently
+_PAGES_MAX = 10  # for a LIST of three keys
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.05, 2.0
 
 
 class Pacer:
-    """Lets requests go at no more than a rate, all clients together."""
+    """Limits the combined request rate of all clients."""
 
     def __init__(self, per_s: float) -> None:
         self._gap_s = 1.0 / per_s
@@ -35,18 +35,19 @@ class Pacer:
 
 @dataclass(slots=True)
 class Tally:
-    """What came of the attempts, over all clients."""
+    """Counts the attempts of all clients, and their outcomes."""
 
     requests: int = 0
     bytes_sent: int = 0
     bytes_received: int = 0
-    fates: Counter[tuple[Kind, str, Fate]] = field(default_factory=Counter)  # by condition
+    # Keyed by operation, kind of condition and outcome
+    fates: Counter[tuple[Kind, str, Fate]] = field(default_factory=Counter)
     reasons: Counter[tuple[Kind, str, str]] = field(default_factory=Counter)
-    troubles: dict[str, Counter[str]] = field(default_factory=dict)  # the same reasons by endpoint
+    troubles: dict[str, Counter[str]] = field(default_factory=dict)  # failure reasons by endpoint
 
 
 class Client:
-    """One client with a name; it goes slower where the store has trouble, as an SDK does."""
+    """A named client. Like an SDK, it backs off after failures."""
 
     def __init__(
         self,
@@ -73,7 +74,7 @@ class Client:
 
     # --- operations ---
     async def put(self, cell: Cell, key: str, condition: str = "") -> Outcome:
-        """``condition``: "", ``NONE`` or an ETag."""
+        """Write a new value. ``condition`` is "", ``NONE`` or an ETag."""
         op_id = self.next_id()
         body = cell.body(op_id, self.random.choice(_SIZES))
         cell.know(body, value_name(op_id))
@@ -101,7 +102,7 @@ class Client:
         )
 
     async def delete(self, cell: Cell, key: str, condition: str = "") -> Outcome:
-        """``condition``: "" or an ETag."""
+        """Delete a key. ``condition`` is "" or an ETag."""
         kind = Kind.CONDITIONAL_DELETE if condition else Kind.DELETE
         op = self._call(self.next_id(), kind, key, condition=condition)
         op = replace(op, is_absent_ok=self._is_absent_ok and bool(condition))
@@ -111,23 +112,26 @@ class Client:
         op = replace(self._call(self.next_id(), Kind.COPY, key), source=source)
         outcome = await self._send(cell, op, lambda: self.store.copy(source, key))
         if outcome.is_ok:
-            cell.unknown += not cell.knows(outcome.etag)  # for the checker, until somebody reads it
+            # The value is unknown until a client reads it
+            cell.unknown += not cell.knows(outcome.etag)
             cell.saw(key, outcome.etag)
         return outcome
 
     async def list_keys(self, cell: Cell) -> None:
-        """All pages, each an op of its own about the keys that the others leave."""
+        """List all pages. Each page is one operation, on the keys that earlier pages left open."""
         keys, token = cell.keys, ""
         for _ in range(_PAGES_MAX):
             op = replace(self._call(self.next_id(), Kind.LIST, ""), keys=keys)
             page = await self._send(cell, op, partial(self.store.list_keys, cell.prefix, token))
-            keys, token = tuple(key for key in keys if not _is_told(key, page)), page.next_token
+            keys, token = tuple(key for key in keys if not _page_covers(key, page)), page.next_token
             if not keys or not token:
                 break
 
     # --- uploads ---
     async def create_upload(self, cell: Cell, key: str) -> Upload | None:
-        """Not an op of the history: nobody knows an upload before its creation was answered."""
+        """Create an upload. This is not recorded, because no client can use the id before it
+        returns.
+        """
         await self._pacer.turn()
         outcome = await self.store.create_upload(key)
         self._note(Kind.COMPLETE, "", outcome, 0)
@@ -161,7 +165,7 @@ class Client:
         return await self._send(cell, op, lambda: self.store.list_parts(upload.key, upload.id))
 
     async def complete(self, cell: Cell, upload: Upload) -> Outcome:
-        """With the newest parts that any client knows."""
+        """Complete the upload with the latest parts that any client knows."""
         named = tuple(sorted(upload.newest.items()))
         values = tuple((number, cell.value_of_etag(etag)) for number, etag in named)
         value = "+".join(one for _, one in values)
@@ -173,7 +177,7 @@ class Client:
             lambda: self.store.complete(upload.key, upload.id, named),
         )  # fmt: skip
         if outcome.is_ok:
-            cell.learn(outcome.etag, value, is_sure=False)  # repeated, it may have made another
+            cell.learn(outcome.etag, value, is_sure=False)  # a repeat may return a different ETag
         return outcome
 
     async def abort(self, cell: Cell, upload: Upload) -> Outcome:
@@ -185,14 +189,17 @@ class Client:
         self, op_id: int, kind: Kind, key: str, *, value: str = "", condition: str = ""
     ) -> Op:
         return Op(
-            id=op_id, kind=kind, called=0.0, returned=None, key=key, value=value, condition=condition,
-            node=self.store.endpoint.name, client=self.name,
+            id=op_id, kind=kind, called=0.0, returned=None, key=key, value=value,
+            condition=condition, node=self.store.endpoint.name, client=self.name,
         )  # fmt: skip
 
     async def _send(
         self, cell: Cell, op: Op, ask: Callable[[], Awaitable[Outcome]], body_bytes: int = 0
     ) -> Outcome:
-        """Ask in turn; the op goes into the cell before, as one of unknown outcome, so that a cut loses nothing."""
+        """Send one request under the rate limit, and record its outcome.
+
+        The operation is first recorded as unknown, so that it is not lost if the task is cancelled.
+        """
         await self._pacer.turn()
         place = len(cell.ops)
         op = replace(op, called=time.monotonic())
@@ -201,12 +208,12 @@ class Client:
         returned = time.monotonic()
         self._note(op.kind, op.condition, outcome, body_bytes)
         if outcome.fate is Fate.TOLD:
-            cell.ops[place] = _told(cell, replace(op, returned=returned), outcome)
+            cell.ops[place] = _with_response(cell, replace(op, returned=returned), outcome)
         elif outcome.fate in (Fate.REFUSED, Fate.UNSUPPORTED):
             cell.ops[place] = replace(op, returned=returned, answer="refused")
         elif op.kind in WRITES:
             cell.unknown += 1
-        await self._go_slower(outcome)
+        await self._back_off(outcome)
         return outcome
 
     def _note(self, kind: Kind, condition: str, outcome: Outcome, body_bytes: int) -> None:
@@ -220,7 +227,7 @@ class Client:
             tally.reasons[kind, how, outcome.reason] += 1
             tally.troubles.setdefault(self.store.endpoint.name, Counter())[outcome.reason] += 1
 
-    async def _go_slower(self, outcome: Outcome) -> None:
+    async def _back_off(self, outcome: Outcome) -> None:
         if outcome.fate in (Fate.TOLD, Fate.UNSUPPORTED):
             self._back_off_s = 0.0
             return
@@ -228,8 +235,8 @@ class Client:
         await asyncio.sleep(self._back_off_s * self.random.uniform(0.5, 1.0))
 
 
-def _is_told(key: str, page: Outcome) -> bool:
-    """Whether a page of a LIST says if ``key`` is there: S3 may end it early, and only the last one speaks of the rest."""
+def _page_covers(key: str, page: Outcome) -> bool:
+    """Whether a LIST page decides if ``key`` exists. A truncated page says nothing past its end."""
     return not page.is_truncated or key <= max(page.entries, default="")
 
 
@@ -239,11 +246,11 @@ def _headers(condition: str) -> Headers:
     return (("if-none-match", "*"),) if condition == NONE else (("if-match", f'"{condition}"'),)
 
 
-def _told(cell: Cell, op: Op, outcome: Outcome) -> Op:
-    """The op with its answer; a body that is no write's is noted as a flaw."""
+def _with_response(cell: Cell, op: Op, outcome: Outcome) -> Op:
+    """Return the operation with its response. A response that is wrong on its own is a flaw."""
     if op.kind is Kind.GET:
         if outcome.result != "ok":
-            return op  # 404: no value
+            return op  # a 404 has no value
         value, flaw = cell.value_of_body(outcome.body)
         op = replace(op, answer=value)
         if flaw:
@@ -265,11 +272,11 @@ def _told(cell: Cell, op: Op, outcome: Outcome) -> Op:
         return replace(op, answer=outcome.etag if outcome.result == "ok" else None)
     if op.kind is Kind.LIST:
         listed = {key: cell.value_of_size(e.size, e.etag) for key, e in outcome.entries.items()}
-        told = tuple(key for key in op.keys if _is_told(key, outcome))
-        op = replace(op, listed=listed, keys=told)
+        covered = tuple(key for key in op.keys if _page_covers(key, outcome))
+        op = replace(op, listed=listed, keys=covered)
         cell.labels += [(op, listed[key], one.etag) for key, one in outcome.entries.items()]
         wrong = [f"{key.rpartition('/')[2]} twice" for key in outcome.repeated]
-        # Where keys are files, a folder may have a row.
+        # A store that keeps keys as files may list a directory.
         strange = [key for key in listed if key not in cell.keys and not key.endswith("/")]
         wrong += [f"{key.rpartition('/')[2]}, which nobody wrote" for key in strange]
         if wrong:
@@ -284,5 +291,5 @@ def _told(cell: Cell, op: Op, outcome: Outcome) -> Op:
         }
         return replace(op, listed=listed)
     if op.condition not in ("", NONE) and outcome.result != "ok":
-        return replace(op, answer=UNMET)  # for a key that is gone some say 404 and some 412
+        return replace(op, answer=UNMET)  # for a missing key, stores answer 404 or 412
     return replace(op, answer=outcome.result)

@@ -1,6 +1,7 @@
-"""`sos verify DIR`: is everything in a stopped node's directory as it was written?
+"""`sos verify DIR`: checks that the data directory of a stopped node is intact.
 
-Owns no format: every part is read by the code that a start reads it with, over a disk that cannot be written.
-Promises: nothing in the directory changes, not a byte and not a time of change; each finding is one line. Refuses to
-repair: a node that starts does that, from the others.
+Read ``directory`` first. The package defines no format of its own: it runs the code that a starting
+node runs, on a disk that ignores writes. It changes no byte and no timestamp in the directory, and
+reports each finding as one line. It repairs nothing; a running node repairs itself from the other
+members.
 """

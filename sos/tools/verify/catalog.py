@@ -1,7 +1,9 @@
-"""The part of a verification that reads the catalog by LMDB, in a process of its own: it may die of a signal.
+"""Verifies the catalog and the blobs in a child process, because LMDB can crash on corrupt data.
 
-``python -m sos.host.process.child PARENT sos.tools.verify.catalog DIR [NODE]``, without a node for the blobs alone: one JSON document a line on standard output,
-``{"finding": ...}``, ``{"progress": ...}``, ``{"facts": ...}`` or ``{"refusal": ...}``; the first line is ``{"begun": true}``, the last ``{"end": true}``.
+The command is ``python -m sos.host.process.child PARENT sos.tools.verify.catalog DIR [NODE]``.
+Without NODE, it checks only the blobs. It writes one JSON object per line to standard output, with
+the key ``finding``, ``progress``, ``facts`` or ``refusal``. The first line has the key ``begun``,
+and the last has ``end``.
 """
 
 from __future__ import annotations
@@ -38,21 +40,23 @@ from sos.tools.verify.readonly import ReadOnlyDisk
 _PAGE: Final = 1000
 _LOST: Final = "no member is known to have a good copy: `sos scrub` names the objects"
 _FOUND_AGAIN: Final = "sound, and perhaps the only copy: keep it; it counts once this node runs"
-_STRANGERS_MAX: Final = 20  # named one by one
+_UNREFERENCED_MAX: Final = 20  # further unreferenced files are only counted
 
 
-class Teller:
-    """Writes the lines of one child."""
+class Reporter:
+    """Writes the child's output lines."""
 
     def __init__(self) -> None:
-        self._counts: Counter[tuple[str, bool]] = Counter()  # by part, and whether they are damage
+        self._counts: Counter[tuple[str, bool]] = Counter()  # by part and ``is_damage``
 
     def begin(self) -> None:
-        """What ended a child before this line was not in the directory."""
+        """Report the start. A failure before this line cannot have been caused by the directory."""
         self._write({"begun": True})
 
     def finding(self, part: str, where: str, what: str, *, is_damage: bool = True) -> None:
-        """One find; beyond ``FINDINGS_MAX`` of a part and a kind they are only counted."""
+        """Report a finding. After ``FINDINGS_MAX`` of one part and kind, the rest are only
+        counted.
+        """
         self._counts[part, is_damage] += 1
         if self._counts[part, is_damage] <= FINDINGS_MAX:
             found = Finding(part=part, where=where, what=what, is_damage=is_damage)
@@ -65,7 +69,7 @@ class Teller:
         self._write({"facts": facts})
 
     def refusal(self, why: str) -> None:
-        """It cannot be verified: not by this release, not by this user, or not now."""
+        """Report that this release or user cannot verify the directory, or cannot do so now."""
         self._write({"refusal": why})
 
     def end(self) -> None:
@@ -82,49 +86,52 @@ class Teller:
 
 
 def main() -> None:
-    """The child's whole life."""
+    """Run the child process."""
     directory = Path(sys.argv[1])
     os.nice(5)
-    teller = Teller()
-    teller.begin()
+    reporter = Reporter()
+    reporter.begin()
     try:
-        _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, teller)
+        _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, reporter)
     except Unreadable as error:
-        teller.refusal(f"{error}: see who owns it")
+        reporter.refusal(f"{error}: see who owns it")
     except (MadeByNewer, Unavailable) as error:
-        teller.refusal(str(error))
+        reporter.refusal(str(error))
     except (OSError, MemoryError) as error:
         if not is_shortage(error):
             raise
-        teller.refusal(shortage_words(error))
-    teller.end()
+        reporter.refusal(shortage_words(error))
+    reporter.end()
 
 
-def _verify(directory: Path, node: NodeId | None, teller: Teller) -> None:
+def _verify(directory: Path, node: NodeId | None, reporter: Reporter) -> None:
     """Raises: MadeByNewer, Unavailable."""
     if node is not None:
         try:
-            _verify_catalog(directory, node, teller)
+            _verify_catalog(directory, node, reporter)
         except Corruption as error:
-            teller.finding("catalog", "", str(error))
-            verify_blobs_alone(directory, teller)
-    elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway ever ran
-        verify_blobs_alone(directory, teller)
+            reporter.finding("catalog", "", str(error))
+            verify_blobs_alone(directory, reporter)
+    elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway has run
+        verify_blobs_alone(directory, reporter)
 
 
-def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
-    """The records, then the blobs that they name. Raises: Corruption, Shortage: the catalog cannot be read."""
+def _verify_catalog(directory: Path, node: NodeId, reporter: Reporter) -> None:
+    """Verify the catalog's records, then the blobs that they reference.
+
+    Raises: Corruption or Shortage, if the catalog cannot be read.
+    """
     generation = read_pointer(directory / "catalog")
     path = generation_directory(directory / "catalog", generation) / DATA_FILE
     if not path.exists():
         raise Corruption(f"{path.relative_to(directory)} is missing")
-    ReadOnlyDisk().open(str(path)).close()  # LMDB then gets its pages from the disk
+    ReadOnlyDisk().open(str(path)).close()  # evicts cached pages, so LMDB reads the disk
     with checked_copy(path) as environment:
         rows: int = environment.stat()["entries"]
         transaction = begin(environment)
         with View(transaction, generation) as view:
             check_format(view)
-            teller.facts(
+            reporter.facts(
                 applied_index=view.applied_index,
                 applied_term=view.applied_term,
                 records=rows,
@@ -135,60 +142,62 @@ def _verify_catalog(directory: Path, node: NodeId, teller: Teller) -> None:
             )
             audit(
                 transaction,
-                lambda where, what: teller.finding("catalog", where, what),
-                lambda done: teller.progress("catalog", done, rows, "records"),
+                lambda where, what: reporter.finding("catalog", where, what),
+                lambda done: reporter.progress("catalog", done, rows, "records"),
             )
             try:
                 check_pages(path)
-            except Corruption as error:  # the rows still tell which blobs must be here
-                teller.finding("catalog", "", str(error))
-            _verify_blobs(directory, node, view, teller)
+            except Corruption as error:  # the rows still list the blobs that must be here
+                reporter.finding("catalog", "", str(error))
+            _verify_blobs(directory, node, view, reporter)
 
 
 # --- blobs ----------------------------------------------------------------------------------------
-def _verify_blobs(directory: Path, node: NodeId, view: View, teller: Teller) -> None:
-    """Every replica that counts, then every file that nobody asked for."""
+def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter) -> None:
+    """Verify every replica that the catalog expects here, then report unreferenced files."""
     blobs = str(directory / "blobs")
     disk = ReadOnlyDisk()
     total, done, count = view.counters().blob_bytes, 0, 0
     members = {member.node for member in view.members()}
 
     def is_read(record: BlobRecord | None) -> bool:
-        """Those that count here, and those that nobody has."""
+        """Whether this node should have a replica of the blob, or no member has one."""
         return record is not None and (node in record.holders or members.isdisjoint(record.holders))
 
-    for record in filter(is_read, _named(view)):
+    for record in filter(is_read, _blob_records(view)):
         is_lost = members.isdisjoint(record.holders)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         checked = check_replica(disk, blobs, expected)
         if checked.state is State.UNREADABLE:
             raise Unreadable(checked.why)
-        where = _below(directory, record.blob)
+        where = _relative_path(directory, record.blob)
         if checked.state is not State.SOUND:
-            teller.finding("blobs", where, _LOST if is_lost else checked.why)
+            reporter.finding("blobs", where, _LOST if is_lost else checked.why)
         elif is_lost:
-            teller.finding("blobs", where, _FOUND_AGAIN, is_damage=False)
+            reporter.finding("blobs", where, _FOUND_AGAIN, is_damage=False)
         if is_lost:
             continue
         done += file_bytes(record.size_bytes)
         count += 1
-        teller.progress("blobs", min(done, total), total, "bytes")
-    teller.facts(replicas=count)
-    strangers = [blob for blob in _files(directory, teller) if not is_read(view.blob(blob))]
-    for blob in strangers[:_STRANGERS_MAX]:
-        what = "not counted here by the catalog: an upload that never ended, a copy on its way, or forgotten"
-        teller.finding("blobs", _below(directory, blob), what, is_damage=False)
-    if len(strangers) > _STRANGERS_MAX:
+        reporter.progress("blobs", min(done, total), total, "bytes")
+    reporter.facts(replicas=count)
+    unreferenced = [blob for blob in _files(directory, reporter) if not is_read(view.blob(blob))]
+    for blob in unreferenced[:_UNREFERENCED_MAX]:
         what = (
-            f"and {len(strangers) - _STRANGERS_MAX} more files that the catalog does not count here"
+            "not counted here by the catalog: an unfinished upload, a replica in transit, "
+            "or an orphan"
         )
-        teller.finding("blobs", "blobs", what, is_damage=False)
+        reporter.finding("blobs", _relative_path(directory, blob), what, is_damage=False)
+    if len(unreferenced) > _UNREFERENCED_MAX:
+        more = len(unreferenced) - _UNREFERENCED_MAX
+        what = f"and {more} more files that the catalog does not count here"
+        reporter.finding("blobs", "blobs", what, is_damage=False)
 
 
-def verify_blobs_alone(directory: Path, teller: Teller) -> None:
-    """Every blob file by its own checksums: the catalog cannot say which ones must be here."""
+def verify_blobs_alone(directory: Path, reporter: Reporter) -> None:
+    """Verify every blob file against its own checksums, for when the catalog is unusable."""
     disk = ReadOnlyDisk()
-    blobs = list(_files(directory, teller))
+    blobs = list(_files(directory, reporter))
     for count, blob in enumerate(blobs, start=1):
         try:
             opened = OpenedFile(disk, blob_path(str(directory / "blobs"), blob), blob)
@@ -197,12 +206,12 @@ def verify_blobs_alone(directory: Path, teller: Teller) -> None:
             finally:
                 opened.close()
         except (Corruption, OSError) as error:
-            teller.finding("blobs", _below(directory, blob), str(error))
-        teller.progress("blobs", count, len(blobs), "files")
-    teller.facts(replicas=len(blobs))
+            reporter.finding("blobs", _relative_path(directory, blob), str(error))
+        reporter.progress("blobs", count, len(blobs), "files")
+    reporter.facts(replicas=len(blobs))
 
 
-def _named(view: View) -> Iterator[BlobRecord]:
+def _blob_records(view: View) -> Iterator[BlobRecord]:
     after = b""
     while True:
         page = view.blobs(after, _PAGE)
@@ -212,30 +221,30 @@ def _named(view: View) -> Iterator[BlobRecord]:
         after = page[-1].blob
 
 
-def _files(directory: Path, teller: Teller) -> Iterator[BlobId]:
-    """The ids of the blob files; what stands among them and is none is named."""
+def _files(directory: Path, reporter: Reporter) -> Iterator[BlobId]:
+    """Yield the ids of the blob files, and report any other file among them."""
     root = directory / "blobs"
     for name in FAN_OUT:
         try:
             files = sorted(os.listdir(root / name))
         except FileNotFoundError:
-            teller.finding("blobs", f"blobs/{name}", "the directory is missing")
+            reporter.finding("blobs", f"blobs/{name}", "the directory is missing")
             continue
         except OSError as error:
             if is_shortage(error):
                 raise
-            teller.finding("blobs", f"blobs/{name}", f"cannot be read: {error.strerror}")
+            reporter.finding("blobs", f"blobs/{name}", f"cannot be read: {error.strerror}")
             continue
         for file in files:
             blob = blob_id_of_name(file)
             if blob is None or blob[-1] != int(name, 16):
                 what = "no name of a blob of this directory"
-                teller.finding("blobs", f"blobs/{name}/{file}", what, is_damage=False)
+                reporter.finding("blobs", f"blobs/{name}/{file}", what, is_damage=False)
             else:
                 yield blob
     for name, what in (
         (TEMPORARY, "half written files of a process that was killed: the next start removes them"),
-        (BEGUN, "copies that a resync had begun: it goes on with them"),
+        (BEGUN, "partial downloads, which the next resync resumes"),
         (
             QUARANTINE,
             "replicas that failed their checks stay here until their blobs have enough good ones",
@@ -243,10 +252,10 @@ def _files(directory: Path, teller: Teller) -> Iterator[BlobId]:
     ):
         count = sum(1 for path in (root / name).rglob("*") if path.is_file())
         if count:
-            teller.finding("blobs", f"blobs/{name}", f"{count} files: {what}", is_damage=False)
+            reporter.finding("blobs", f"blobs/{name}", f"{count} files: {what}", is_damage=False)
 
 
-def _below(directory: Path, blob: BlobId) -> str:
+def _relative_path(directory: Path, blob: BlobId) -> str:
     return str(Path(blob_path(str(directory / "blobs"), blob)).relative_to(directory))
 
 

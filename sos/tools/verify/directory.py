@@ -1,4 +1,4 @@
-"""Verifies one data directory, part by part. Read-only; see the package for what that means."""
+"""Verifies one data directory part by part, without writing to it."""
 
 from __future__ import annotations
 
@@ -54,12 +54,12 @@ OnFinding = Callable[[Finding], None]
 
 
 class NotVerifiable(SosError):
-    """There is nothing to verify here, or a node runs on it; one line that says what to do."""
+    """The directory cannot be verified, for example because a node is running on it."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Report:
-    """``facts``: what was read, as plain values."""
+    """The result of a verification. ``facts`` holds indexes and counts as JSON values."""
 
     node: str = ""
     findings: list[Finding] = field(default_factory=list)
@@ -76,32 +76,32 @@ def verify_directory(
     on_progress: OnProgress = lambda _: None,
     on_finding: OnFinding = lambda _: None,
 ) -> Report:
-    """Read everything in the data directory of a stopped node. Raises: NotVerifiable."""
+    """Verify everything in the data directory of a stopped node. Raises: NotVerifiable."""
     with _locked(path):
         try:
             if (closed := shut_out_of(path, os.R_OK)) is not None:
-                raise _shut_out(closed)
+                raise _permission_error(closed)
             return _Verification(path, on_progress, on_finding).run()
         except (MadeByNewer, OSError, MemoryError) as error:
-            _check_tells_of_damage(error)
+            _raise_unless_damage(error)
             raise
 
 
-def _check_tells_of_damage(error: BaseException) -> None:
-    """Raises: NotVerifiable, if ``error`` says nothing of the directory."""
+def _raise_unless_damage(error: BaseException) -> None:
+    """Raise NotVerifiable if ``error`` is no evidence of damage to the directory."""
     if isinstance(error, MadeByNewer):
         raise NotVerifiable(str(error)) from error
     if is_shortage(error):
         raise NotVerifiable(shortage_words(error)) from error
 
 
-def _shut_out(path: str | Path) -> NotVerifiable:
+def _permission_error(path: str | Path) -> NotVerifiable:
     return NotVerifiable(f"{path} may not be read by this user: see who owns it")
 
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Keep a node from starting meanwhile; by a descriptor that cannot write."""
+    """Hold the directory's lock through a read-only descriptor, so that no node can start."""
     if not path.is_dir():
         raise NotVerifiable(f"{path}: no such directory")
     try:
@@ -110,13 +110,14 @@ def _locked(path: Path) -> Iterator[None]:
         descriptor = None
     except OSError as error:
         raise NotVerifiable(f"{path} cannot be read: {error.strerror}") from error
-    if descriptor is None:  # as in a backup that left it out; every start makes it first
+    # A backup may omit the lock file. A starting node creates it before anything else.
+    if descriptor is None:
         if not os.path.lexists(path / IDENTITY_NAME):
             raise NotVerifiable(f"{path} is no data directory of a node: it has no identity")
         yield
         if os.path.lexists(path / LOCK_NAME):
             raise NotVerifiable(
-                f"{path} was taken into use meanwhile: what was found does not count"
+                f"{path} was taken into use meanwhile: the findings are not reliable"
             )
         return
     try:
@@ -124,7 +125,8 @@ def _locked(path: Path) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise NotVerifiable(
-                f"{path} is in use by a running node, or another command: stop it first, or use `sos scrub --now`"
+                f"{path} is in use by a running node, or another command: stop it first, or use "
+                "`sos scrub --now`"
             ) from error
         yield
     finally:
@@ -132,7 +134,7 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 class _Verification:
-    """One run."""
+    """The state of one verification."""
 
     def __init__(self, path: Path, on_progress: OnProgress, on_finding: OnFinding) -> None:
         self._path = path
@@ -149,9 +151,9 @@ class _Verification:
         self._report.node = identity.node
         self._marks(identity)
         with self._reading(DAMAGE_NOTE_NAME):
-            self._noted(disk, identity)
+            self._start_markers(disk, identity)
         with self._reading(quarantine.QUARANTINE_NAME, is_needed=False):
-            self._aside(disk)
+            self._quarantined(disk)
         with self._reading(BOOTS_NAME):
             self._boots()
         journal = self._journal(identity)
@@ -165,7 +167,7 @@ class _Verification:
     def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
         if has_pointer(self._path / "catalog"):
             how = self._run_child(identity.node)
-            self._check_fit(identity, journal)
+            self._check_consistency(identity, journal)
             if how is None:
                 return
             self._damage("catalog", "catalog", f"reading it, or a blob that it names, ended {how}")
@@ -191,22 +193,25 @@ class _Verification:
 
     @contextmanager
     def _reading(self, name: str, *, is_needed: bool = True) -> Iterator[None]:
-        """What cannot be read beside the parts keeps none of them from being checked. Raises: NotVerifiable."""
+        """Turn a read error in an auxiliary file into a finding, so that verification continues.
+
+        Raises: NotVerifiable.
+        """
         try:
             yield
         except PermissionError as error:
-            raise _shut_out(error.filename) from error
+            raise _permission_error(error.filename) from error
         except OSError as error:
-            _check_tells_of_damage(error)
-            tell = self._damage if is_needed else self._note
-            tell("identity", name, f"cannot be read: {error.strerror}")
+            _raise_unless_damage(error)
+            record = self._damage if is_needed else self._note
+            record("identity", name, f"cannot be read: {error.strerror}")
 
     # --- parts ------------------------------------------------------------------------------------
     def _identity(self, disk: ReadOnlyDisk) -> Identity | None:
         try:
             found = read_identity(disk, str(self._path))
         except (StartRefused, FatalStop) as error:
-            _check_tells_of_damage(error)
+            _raise_unless_damage(error)
             self._damage("identity", "identity", without_advice(str(error)))
             self._note("identity", "identity", "without it, journal and catalog were not read")
             return None
@@ -222,7 +227,7 @@ class _Verification:
         return found.identity
 
     def _marks(self, identity: Identity) -> None:
-        """Each part carries the incarnation that it belongs to."""
+        """Check that each part is marked with the node's incarnation."""
         for part in PARTS:
             name = f"{part}/{MARK_NAME}"
             with self._reading(name):
@@ -230,8 +235,8 @@ class _Verification:
                     what = f"is of another incarnation than {identity.incarnation}"
                     self._damage("identity", name, what)
 
-    def _noted(self, disk: ReadOnlyDisk, identity: Identity) -> None:
-        """What the node itself found before: no start uses such a directory, though every byte is sound."""
+    def _start_markers(self, disk: ReadOnlyDisk, identity: Identity) -> None:
+        """Report the node's own markers that prevent a start even if every byte is intact."""
         if identity.left_behind:
             self._note("identity", "identity", "stayed behind a `sos recover`: no start uses it")
         if identity.knows_more:
@@ -243,7 +248,7 @@ class _Verification:
             what = f"comes back as an empty member once the others run without it: {note.why}"
             self._damage("identity", DAMAGE_NOTE_NAME, what)
 
-    def _aside(self, disk: ReadOnlyDisk) -> None:
+    def _quarantined(self, disk: ReadOnlyDisk) -> None:
         for aside in quarantine.list_aside(disk, str(self._path)):
             self._note(
                 "identity", os.path.relpath(aside.path, self._path), f"put aside: {aside.why}"
@@ -252,23 +257,26 @@ class _Verification:
     def _boots(self) -> None:
         path = self._path / BOOTS_NAME
         if path.exists() and decode_boots(path.read_bytes()) is None:
-            what = "fails its checks: the highest start numbers of the other nodes are forgotten"
+            what = "fails its checks: the highest boot numbers of the other nodes are lost"
             self._damage("identity", BOOTS_NAME, what)
 
     def _journal(self, identity: Identity) -> FileJournal | None:
-        """By the code that a start runs: every record in force, the vote, and that they fit together. It is left open."""
+        """Open the journal as a starting node does, and return it still open.
+
+        Opening checks every live record, the vote, and that they are consistent.
+        """
         directory = self._path / "journal"
         if not directory.is_dir():
             self._damage("journal", "journal", "the directory is missing")
             return None
         total = sum(path.stat().st_size for path in directory.iterdir() if path.is_file())
-        done = told = 0
+        done = reported = 0
 
         def on_read(count: int) -> None:
-            nonlocal done, told
+            nonlocal done, reported
             done += count
-            if done - told >= _PROGRESS_BYTES:
-                told = done
+            if done - reported >= _PROGRESS_BYTES:
+                reported = done
                 self._on_progress(
                     Progress(part="journal", done=min(done, total), total=total, unit="bytes")
                 )
@@ -278,19 +286,21 @@ class _Verification:
                 ReadOnlyDisk(on_read), str(directory), incarnation=identity.incarnation
             )
         except (StartRefused, FatalStop) as error:
-            _check_tells_of_damage(error)
+            _raise_unless_damage(error)
             self._damage("journal", "journal", without_advice(str(error)))
             return None
         facts = self._report.facts
         facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
         facts["term"] = journal.getCurrentTerm()
         if journal.recovered.torn_tail:
-            what = "the end was never synced, and the next start cuts it: nothing that counts"
+            what = "the end was never synced: the next start truncates it, and loses nothing"
             self._note("journal", "journal", what)
         return journal
 
     def _run_child(self, *node: str) -> str | None:
-        """The catalog of ``node`` and its blobs; without one, the blobs alone. How it ended, if not in order.
+        """Verify the catalog of ``node`` and its blobs, or only the blobs if no node is given.
+
+        Returns None after a normal exit of the child, and otherwise how the child ended.
 
         Raises: NotVerifiable.
         """
@@ -306,20 +316,23 @@ class _Verification:
             for line in process.stdout:
                 has_begun = True
                 is_whole = self._take(json.loads(line)) or is_whole
-            _, complaint = process.communicate()
+            _, stderr = process.communicate()
         if is_whole and process.returncode == 0:
             return None
-        last = complaint.strip().rpartition("\n")[2][-_ERROR_CHARS:]
+        last = stderr.strip().rpartition("\n")[2][-_ERROR_CHARS:]
         code = process.returncode
         how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
         if not has_begun or (code < 0 and code not in CRASH_CODES):
             raise NotVerifiable(
-                f"not checked to the end: its reader ended {how}, perhaps for want of memory (see `dmesg`)"
+                f"not checked to the end: its reader ended {how}, perhaps for want of memory "
+                "(see `dmesg`)"
             )
         return how
 
     def _take(self, document: dict[str, Any]) -> bool:
-        """One line of the child; True for the last. Raises: NotVerifiable."""
+        """Process one output line of the child. Returns True for the last. Raises:
+        NotVerifiable.
+        """
         if "finding" in document:
             self._found(Finding(**document["finding"]))
         elif "progress" in document:
@@ -330,8 +343,8 @@ class _Verification:
             raise NotVerifiable(document["refusal"])
         return "end" in document
 
-    def _check_fit(self, identity: Identity, journal: FileJournal | None) -> None:
-        """Journal, catalog and identity are of one time and one cluster."""
+    def _check_consistency(self, identity: Identity, journal: FileJournal | None) -> None:
+        """Check that journal, catalog and identity belong to the same cluster and point in time."""
         facts, formation = self._report.facts, identity.formation
         applied = facts.get("applied_index")
         if applied is None:
@@ -348,4 +361,4 @@ class _Verification:
             else:
                 self._damage("journal", "journal", f"{what}: an older copy, or it lost its end")
         elif applied > max(journal.last_index, 1):
-            self._note("journal", "journal", f"{what}: a start after a snapshot sets it right")
+            self._note("journal", "journal", f"{what}: a start after a snapshot corrects this")

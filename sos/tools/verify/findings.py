@@ -1,19 +1,19 @@
-"""What a verification found: one line each. Pure."""
+"""The findings and progress reports of a verification. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
-FINDINGS_MAX: Final = 1000  # of one part: a disk that lost its head would name every blob
+FINDINGS_MAX: Final = 1000  # per part, because a failed disk would list every blob
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """``is_damage``: something that was written is not there any more as it was; else worth a word only."""
+    """One finding. ``is_damage`` means that data is lost or altered; otherwise it is a note."""
 
     part: str  # identity, journal, catalog, blobs
-    where: str  # a path below the directory, or a row
+    where: str  # a path relative to the directory, or a catalog row
     what: str
     is_damage: bool = True
 
@@ -21,14 +21,14 @@ class Finding:
         return asdict(self)
 
     def line(self) -> str:
-        """For a person."""
+        """Format the finding for the terminal."""
         kind = "damage" if self.is_damage else "note"
         return f"{kind}: {self.part}: {self.where + ': ' if self.where else ''}{self.what}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far a part is; ``total`` is 0 while it is not known."""
+    """The progress within one part. ``total`` is 0 while it is unknown."""
 
     part: str
     done: int
@@ -37,8 +37,8 @@ class Progress:
 
 
 def shortage_words(error: BaseException) -> str:
-    """Why a verification ends that lacks descriptors or memory."""
+    """Return the message for a verification that ran out of descriptors or memory."""
     return (
-        f"not checked to the end ({str(error) or 'out of memory'}): that says nothing of the directory; "
-        "free memory or raise `ulimit -n`, and run it again"
+        f"not checked to the end ({str(error) or 'out of memory'}): that says nothing of the "
+        "directory; free memory or raise `ulimit -n`, and run it again"
     )

@@ -1,7 +1,7 @@
-"""A disk that can only be read: what reads a directory at start reads it here, and repairs nothing.
+"""A ``Disk`` that ignores writes, so that startup code can read a directory without repairing it.
 
-Writes are swallowed, not refused: a start makes its repairs before it goes on to judge, and what it would have
-written it never reads back, though it may open it again.
+Writes are ignored instead of refused, because startup code makes its repairs before it continues
+its checks. That code never reads back what it wrote, although it may reopen the file.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from sos.host.disk import FileIdentity, Lock, SystemFile, SystemLooks
 
 
 class ReadOnlyFile:
-    """An open file, or one that only seems to have been made."""
+    """An open file, or a placeholder for a file whose creation was ignored."""
 
     def __init__(self, file: SystemFile | None, on_read: Callable[[int], None]) -> None:
         self._file = file
         self._on_read = on_read
 
     def pwrite(self, data: bytes | bytearray | memoryview, offset: int) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def pread(self, count: int, offset: int) -> bytes:
         data = b"" if self._file is None else self._file.pread(count, offset)
@@ -29,16 +29,16 @@ class ReadOnlyFile:
         return data
 
     def fsync(self) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def fdatasync(self) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def fallocate(self, offset: int, count: int) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def truncate(self, size_bytes: int) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def size(self) -> int:
         return 0 if self._file is None else self._file.size()
@@ -58,39 +58,39 @@ class ReadOnlyFile:
 
 
 class ReadOnlyDisk(SystemLooks):
-    """Satisfies ``Disk``. ``on_read`` is told of every read's bytes."""
+    """Implements ``Disk``. ``on_read`` is called with the size of every read."""
 
     def __init__(self, on_read: Callable[[int], None] = lambda _: None) -> None:
         self._on_read = on_read
-        self._seeming: set[str] = set()  # files that only seem to have been made
+        self._placeholders: set[str] = set()  # files whose creation was ignored
 
     def create(self, path: str) -> ReadOnlyFile:
-        self._seeming.add(path)
+        self._placeholders.add(path)
         return ReadOnlyFile(None, self._on_read)
 
     def open(self, path: str, *, writable: bool = False) -> ReadOnlyFile:
-        """Its pages leave the cache: they would pass while its sectors rot."""
-        if path in self._seeming:
+        """Open a file and evict its cached pages, which could hide corruption on the disk."""
+        if path in self._placeholders:
             return ReadOnlyFile(None, self._on_read)
         file = SystemFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC), path)
         file.drop_cache()
         return ReadOnlyFile(file, self._on_read)
 
     def rename(self, old: str, new: str) -> None:
-        if old in self._seeming:
-            self._seeming.add(new)
+        if old in self._placeholders:
+            self._placeholders.add(new)
 
     def unlink(self, path: str) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def mkdir(self, path: str) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def rmdir(self, path: str) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def fsync_directory(self, path: str) -> None:
-        """Nothing."""
+        """Do nothing."""
 
     def syncing_directory(self, path: str) -> AbstractContextManager[None]:
         return nullcontext()

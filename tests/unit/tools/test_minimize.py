@@ -1,4 +1,4 @@
-"""A violation is shown by the shortest history there is, and blamed on the answer that lied."""
+"""A violation is shown by its shortest history, and attributed to the wrong response."""
 
 from __future__ import annotations
 
@@ -19,14 +19,15 @@ PLAIN = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.DELETE}
 
 
 def _op(n: int, kind: Kind, answer: str | None, *, value: str = "", condition: str = "") -> Op:
-    """One after the other, on one key."""
+    """Return operation ``n`` of a sequential history on one key."""
     return Op(
-        id=n, kind=kind, called=float(n), returned=n + 0.5, key="a", value=value, condition=condition, answer=answer
+        id=n, kind=kind, called=float(n), returned=n + 0.5, key="a", value=value,
+        condition=condition, answer=answer
     )  # fmt: skip
 
 
 def _is_impossible(part: Sequence[Op], group: list[Op]) -> bool:
-    """Whether no order explains ``part``, whatever became of the other writes."""
+    """Whether ``part`` is not linearizable, whatever the outcomes of the other writes."""
     others = [
         replace(op, kind=PLAIN.get(op.kind, op.kind), condition="", returned=None)
         for op in group
@@ -36,19 +37,19 @@ def _is_impossible(part: Sequence[Op], group: list[Op]) -> bool:
 
 
 def _shown(part: Sequence[Op], group: list[Op]) -> int:
-    """How many ops a person must see: also the writes of the values that are named."""
+    """Count the operations that a reader must see, including the writes of observed values."""
     named = noticed_values(part)
     return sum(op in part or (op.value in named and op.kind in WRITES) for op in group)
 
 
-def test_no_shorter_part_shows_it() -> None:
-    """Against all parts of random histories."""
+def test_result_is_a_shortest_violating_subset() -> None:
+    """The result is compared with all subsets of random histories."""
     r = random.Random(2)
     found = 0
     for _ in range(500):
         for group in groups(small(r)):
             if any(op.kind in (Kind.COPY, Kind.COMPLETE) or op.condition == NONE for op in group):
-                continue  # no plain writes when in doubt; a 412 brings the write that it met
+                continue  # these are not modelled as plain writes, and a 412 adds the write it met
             violation = shortest(group, is_thorough=True)
             if violation is None:
                 continue
@@ -65,8 +66,8 @@ def test_no_shorter_part_shows_it() -> None:
     assert found > 100
 
 
-def test_what_is_shown_of_a_stale_read() -> None:
-    """Two writes and the read that came back with the older one; the right answer is named."""
+def test_stale_read_shrinks_to_two_writes_and_the_read() -> None:
+    """The result has both writes, the stale read and the correct response."""
     history = [
         _op(1, Kind.PUT, "ok", value="v1"),
         _op(2, Kind.GET, "v1"),
@@ -85,8 +86,8 @@ def test_what_is_shown_of_a_stale_read() -> None:
     assert violation.right == ("v2",)
 
 
-def test_what_was_over_before_the_lie_began_is_not_shown() -> None:
-    """Whatever the deletes left behind, the GET had to see the PUT."""
+def test_operations_before_the_violation_are_dropped() -> None:
+    """The GET had to see the PUT, whatever state the deletes left."""
     deletes = [_op(n, Kind.DELETE, "ok") for n in (1, 2, 3)]
 
     violation = shortest([*deletes, _op(4, Kind.PUT, "ok", value="v1"), _op(5, Kind.GET, None)])
@@ -96,8 +97,8 @@ def test_what_was_over_before_the_lie_began_is_not_shown() -> None:
     assert violation.right == ("v1",)
 
 
-def test_of_a_value_that_was_copied_about_only_the_write_to_the_key_is_shown() -> None:
-    """Copies are judged as writes of their value."""
+def test_copies_to_other_keys_are_dropped() -> None:
+    """Copies are checked as writes of their value."""
     others = [replace(_op(n, Kind.PUT, "ok", value="v1"), key="b") for n in (1, 2, 3)]
     writes = [_op(4, Kind.PUT, "ok", value="v1"), _op(5, Kind.PUT, "ok", value="v2")]
 
@@ -108,7 +109,7 @@ def test_of_a_value_that_was_copied_about_only_the_write_to_the_key_is_shown() -
 
 
 @pytest.mark.parametrize(
-    ("lie", "broken"),
+    ("wrong", "broken"),
     [
         ([_op(3, Kind.GET, "v1")], Property.GET),
         ([_op(3, Kind.HEAD, "v1")], Property.HEAD),
@@ -118,11 +119,11 @@ def test_of_a_value_that_was_copied_about_only_the_write_to_the_key_is_shown() -
     ],
     ids=lambda one: one.value if isinstance(one, Property) else "",
 )
-def test_the_answer_that_lied_is_blamed(lie: list[Op], broken: Property) -> None:
-    """After two writes the store answers as if there had been only the first."""
+def test_wrong_response_is_blamed(wrong: list[Op], broken: Property) -> None:
+    """After two writes, the store responds as if only the first had happened."""
     writes = [_op(1, Kind.PUT, "ok", value="v1"), _op(2, Kind.PUT, "ok", value="v2")]
 
-    found, _ = find_broken([*writes, *lie])
+    found, _ = find_broken([*writes, *wrong])
 
     assert set(found) == {broken}
 
@@ -148,15 +149,15 @@ def _upload_op(n: int, kind: Kind, answer: str = "ok", *, part: str = "v1") -> O
     ],
     ids=["completed though aborted", "of an old part", "lost", "refused", "part after the end"],
 )
-def test_a_lie_about_an_upload_is_no_extra(history: list[Op]) -> None:
-    """Each shows without a look at two registers at once."""
+def test_upload_violation_is_not_an_extra(history: list[Op]) -> None:
+    """Each violation is visible without assuming atomicity across two registers."""
     found, _ = find_broken(history)
 
     assert set(found) == {Property.MULTIPART}
 
 
-def test_an_honest_answer_is_not_blamed_for_a_known_lie() -> None:
-    """Two writes at the same time, then GET and HEAD differ: one of them lies, and other histories say which."""
+def test_known_violation_is_blamed_first() -> None:
+    """After concurrent writes, GET and HEAD disagree. Other histories decide which is wrong."""
     writes = [
         replace(_op(n, Kind.PUT, "ok", value=f"v{n}"), called=0.0, returned=1.0) for n in (1, 2)
     ]
