@@ -24,8 +24,8 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
-from sos.node.replica import Member
-from sos.node.root_key_sync import RootKey
+from sos.cluster.local_member import LocalMember
+from sos.cluster.root_key_sync import RootKey
 
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
@@ -40,7 +40,7 @@ class AccessKeys:
     Every result follows a read barrier or a commit, except that of ``root_key``.
     """
 
-    def __init__(self, member: Member, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
+    def __init__(self, member: LocalMember, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
         self._member = member
         self._ids = ids
         self._clock = clock
