@@ -28,16 +28,14 @@ from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.config.loader import Address
 
-_ASK_S: Final = 0.25  # the polling interval
+POLL_INTERVAL_S: Final = 0.25
 # The command stops waiting for a member that has not reported for this long. Members report every
 # 2 s, and a gateway restarts within a second.
-_SILENT_S_MAX: Final = 15.0
-_AWAY_S_MAX: Final = 20.0  # enough for the contacted node to restart
+SILENT_S_MAX: Final = 15.0
+UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
 _LEADERLESS_S_MAX: Final = 20.0
-_QUIET_S: Final = 5.0  # after this long without a report, a member is shown as not answering
-_BEGIN_S: Final = (
-    5.0  # a member that still reports an older scrub after this has missed the new one
-)
+QUIET_S: Final = 5.0  # after this long without a report, a member is shown as not answering
+RESEND_AFTER_S: Final = 5.0  # a member without the scrub after this long has missed the request
 _MIB: Final = 1024 * 1024
 _OTHERS_CONTINUE: Final = (
     "the passes of the other nodes go on: `sos scrub --admin HOST:PORT` of one of them shows the "
@@ -104,7 +102,7 @@ def _start(admin: Address, secret: str) -> str:
             or time.monotonic() > deadline_s
         ):
             fail(f"the node at {admin} answered {response.status}: {response.message}")
-        time.sleep(_ASK_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _fetch(admin: Address, timeout_s: float = ANSWER_S_MAX) -> JsonObject:
@@ -130,7 +128,7 @@ def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) 
 def _follow(console: Console, admin: Address, request: str, secret: str) -> list[JsonObject]:
     """Poll until each member has finished its pass or gone silent, and return its last report."""
     tracker = _Tracker(request)
-    timeout_s = _QUIET_S  # short at first, so that the progress line soon shows a silent node
+    timeout_s = QUIET_S  # short at first, so that the progress line soon shows a silent node
     with LiveLine(console) as line:
         while True:
             try:
@@ -149,7 +147,7 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
             if status["nodes"] and not waiting:
                 return tracker.last_rows(taken_out=status.get("taken_out", ()))
             line.show("; ".join(map(_at, waiting)) or f"{cause}; asking again")
-            time.sleep(_ASK_S)
+            time.sleep(POLL_INTERVAL_S)
 
 
 class _Tracker:
@@ -186,14 +184,14 @@ class _Tracker:
 
     def is_node_lost(self) -> bool:
         """Whether the contacted node has been unavailable for longer than a restart takes."""
-        return not self._rows and time.monotonic() - self._answered_at > _AWAY_S_MAX
+        return not self._rows and time.monotonic() - self._answered_at > UNREACHABLE_S_MAX
 
     def missed_request(self) -> list[JsonObject]:
         """Return the members that are reporting but do not know this scrub.
 
         Each gets the request again only once, because the scrub may be what makes it restart.
         """
-        if time.monotonic() - self._grace_started_at <= _BEGIN_S:
+        if time.monotonic() - self._grace_started_at <= RESEND_AFTER_S:
             return []
         rows = [row for row in self._rows if _incarnation(row) not in self._resent_to]
         return [row for row in rows if not _is_quiet(row) and not _has_request(row, self._request)]
@@ -211,9 +209,9 @@ class _Tracker:
         knows, silent_s = _has_request(row, self._request), row["age_s"]
         if knows and row.get("is_done"):
             return True
-        if time.monotonic() - self._grace_started_at < _SILENT_S_MAX:
+        if time.monotonic() - self._grace_started_at < SILENT_S_MAX:
             return False
-        return silent_s is None or silent_s > _SILENT_S_MAX or not knows
+        return silent_s is None or silent_s > SILENT_S_MAX or not knows
 
     def last_rows(self, *, taken_out: Collection[str]) -> list[JsonObject]:
         """Return the last report of every incarnation, except those that an operator removed.
@@ -230,7 +228,7 @@ def _incarnation(row: JsonObject) -> str:
 
 
 def _is_quiet(row: JsonObject) -> bool:
-    return row["age_s"] is None or bool(row["age_s"] > _QUIET_S)
+    return row["age_s"] is None or bool(row["age_s"] > QUIET_S)
 
 
 def _resend(
@@ -332,7 +330,7 @@ def _show(console: Console, rows: list[JsonObject]) -> None:
         rate, eta, last = row["bytes_s"] or row["last_bytes_s"], row["eta_s"], row["last_pass_ms"]
         table.add_row(
             member,
-            row["running"] if row["age_s"] < _SILENT_S_MAX else "not reachable",
+            row["running"] if row["age_s"] < SILENT_S_MAX else "not reachable",
             "none yet" if last is None else f"{datetime.fromtimestamp(last / 1000, UTC):%F %T}Z",
             _bytes_read(row),
             "" if rate is None else f"{rate / _MIB:.0f} MiB/s",
