@@ -261,7 +261,7 @@ async def measure_resync(figures: Samples, directory: Path, scale: float) -> Non
 
 @asynccontextmanager
 async def _cluster_with_node_down(directory: Path, *, is_separate: bool) -> AsyncIterator[Cluster]:
-    """Yield a new cluster whose last node was killed. With ``is_separate``, its files are in memory.
+    """Yield a new cluster whose last node is killed. ``is_separate`` puts its files in memory.
 
     The cluster's files are emptied afterwards and removed together with ``directory``.
     """

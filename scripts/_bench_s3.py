@@ -254,7 +254,8 @@ async def measure_million(figures: Samples, directory: Path, scale: float) -> No
         figures.add("keys below 1,000 prefixes", 1000 * each, "")
         for what, query, count in (
             ("first page of 100", "delimiter=%2F&list-type=2&max-keys=100", 100),
-            ("a later page of 100", "delimiter=%2F&list-type=2&max-keys=100&start-after=p0800%2F", 100),
+            ("a later page of 100",
+             "delimiter=%2F&list-type=2&max-keys=100&start-after=p0800%2F", 100),
             ("all 1,000 prefixes", "delimiter=%2F&list-type=2", 1000),
         ):  # fmt: skip
             taken = []

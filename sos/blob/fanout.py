@@ -172,7 +172,8 @@ class Upload:
         possible = 0
         for stream in self.streams:
             if isinstance(stream.error, FatalStop):
-                raise stream.error  # After a disk error, this process must not acknowledge any write.
+                # After a disk error, this process must not acknowledge any write.
+                raise stream.error
             possible += stream.is_alive or self.holds(stream)
         if possible < self._quorum:
             raise self._unavailable()

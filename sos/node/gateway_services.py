@@ -54,26 +54,28 @@ from sos.workers.replica_reports import HolderNotices
 from sos.workers.resync_pull import Puller
 from sos.workers.snapshot_transfer import SnapshotServer
 
-_HASH_THREADS: Final = 4  # MD5 of large bodies; more threads than cores only queue
+# These compute the MD5 of large bodies. More threads than cores would only queue.
+_HASH_THREADS: Final = 4
 _PREPARE_POLL_S: Final = 0.02
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Edges:
-    """Where a gateway touches its machine; the simulation passes its own (``tests/sim/nodes``)."""
+    """A gateway's access to its machine. The simulation substitutes its own implementation."""
 
     clock: Clock
     ids: IdSource
     disk: Disk
-    open_reader: Callable[[Path], CatalogReader]  # raises Corruption
-    verify_copy: Callable[[Path], Awaitable[None]]  # raises Unavailable
-    scan_catalog: Callable[[Path], Awaitable[None]]  # raises Corruption, Unavailable
-    die: Callable[[FatalStop], None]  # called from any thread; does not return
+    open_reader: Callable[[Path], CatalogReader]  # Raises Corruption.
+    # Verifies a catalog snapshot. Raises Unavailable.
+    verify_copy: Callable[[Path], Awaitable[None]]
+    scan_catalog: Callable[[Path], Awaitable[None]]  # Raises Corruption or Unavailable.
+    die: Callable[[FatalStop], None]  # Exits the process. Any thread may call it.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """The parts of a running gateway that jobs and use cases work with."""
+    """The components of a running gateway that its jobs and services share."""
 
     config: Config
     edges: Edges
@@ -108,7 +110,7 @@ async def open_gateway(
     edges: Edges,
     metrics: Metrics,
 ) -> Gateway:
-    """Build what works on the catalog and on blobs, and serve the blob port."""
+    """Build the catalog client and the blob components, and start serving the blob port."""
     config = inheritance.config
     data = Path(config.node.data)
     reader = _open_reader(data / "catalog", link, edges)
@@ -123,7 +125,7 @@ async def open_gateway(
         TokenBucket(edges.clock, config.node.resync_bytes_s), files.is_behind
     )
     link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
-    # A cluster of one has no peers and may have no key: a key that nobody knows admits nobody.
+    # A single node may have no cluster key. A random key then admits no peer.
     key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
     peers = PeerClient(identity, ids=edges.ids, belongs=lambda node: members.has_any((node,)))
@@ -206,7 +208,7 @@ async def open_gateway(
 
 
 def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader:
-    """Damage that is met here ends the node as it does later: starting gateways over and over heals nothing."""
+    """Open the catalog. Corruption stops the node, as restarting the gateway would not fix it."""
     try:
         return edges.open_reader(directory)
     except Corruption as error:
@@ -217,13 +219,13 @@ def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader
 async def _open_files(
     inheritance: Inheritance, directory: str, edges: Edges, siblings: Siblings
 ) -> BlobFiles:
-    """The blob directory; gateway 0 makes what is missing of it at the first start."""
+    """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
         prepare_directories(directory, edges.disk)
     while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process makes it
         await asyncio.sleep(_PREPARE_POLL_S)
     if inheritance.gateway != 0:
-        edges.disk.fsync_directory(directory)  # gateway 0 may not have come so far
+        edges.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
     files = BlobFiles(
         directory,
         on_fatal=edges.die,
@@ -240,7 +242,7 @@ async def _open_files(
 
 
 def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> None:
-    """Let the S3 port serve requests."""
+    """Connect the S3 handlers to ``app``, which then starts serving requests."""
     executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
     services = open_use_cases(gateway, stack, executor)
@@ -257,7 +259,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
 
 
 def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
-    """Buckets, objects and uploads; ``executor`` computes the checksums of copies."""
+    """Build the bucket, object and multipart services. ``executor`` hashes server-side copies."""
     clock, ids = gateway.clock, gateway.edges.ids
     writer = BlobWriter(
         gateway.files,

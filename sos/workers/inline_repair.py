@@ -11,7 +11,7 @@ from sos.base.telemetry import log
 from sos.catalog.integrity import check_markers
 from sos.service.catalog_client import CatalogAccess
 
-_AGAIN_S: Final = 1.0
+RETRY_S: Final = 1.0  # The pause between attempts.
 # After a power loss, the member with the intact body may start later than the majority.
 _PASSES_MAX: Final = 30
 
@@ -29,7 +29,7 @@ async def put_back_rotten(access: CatalogAccess, catalog: Path) -> None:
             check_markers.clear_rotten_bodies(catalog)
             log.info("service.rotten.put_back")
             return
-        await asyncio.sleep(_AGAIN_S)
+        await asyncio.sleep(RETRY_S)
     assert bad is not None
     access.damaged(bad)
 
@@ -41,7 +41,7 @@ async def _is_marked(catalog: Path) -> bool:
             return check_markers.has_rotten_bodies(catalog)
         except (OSError, MemoryError) as error:
             log.error("service.rotten.failed", why=repr(error))
-        await asyncio.sleep(_AGAIN_S)
+        await asyncio.sleep(RETRY_S)
 
 
 async def _restore_once(access: CatalogAccess) -> BadRow | None:
@@ -57,4 +57,4 @@ async def _restore_once(access: CatalogAccess) -> BadRow | None:
             pass
         except Exception:  # noqa: BLE001 - nothing else would log the error or retry
             log.error("service.rotten.failed", exc_info=True)
-        await asyncio.sleep(_AGAIN_S)
+        await asyncio.sleep(RETRY_S)

@@ -257,7 +257,7 @@ def test_corrupt_body_found_at_startup_is_reported_only_if_no_peer_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peer_failures: int, *, is_repaired: bool
 ) -> None:
     """The repair outlasts a missing quorum, and a peer with the body that starts late."""
-    monkeypatch.setattr("sos.workers.inline_repair._AGAIN_S", 0)
+    monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
     write_over(store.file, body, b"round")
@@ -279,7 +279,7 @@ def test_inline_repair_continues_after_a_memory_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing awaits the repair task, so an uncaught MemoryError would end it silently."""
-    monkeypatch.setattr("sos.workers.inline_repair._AGAIN_S", 0)
+    monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
     write_over(store.file, body, b"round")
