@@ -35,7 +35,7 @@ def _replace_packer() -> None:
 _packer = msgpack.Packer(use_bin_type=True)
 
 
-def unpack(data: bytes | bytearray | memoryview) -> Any:  # noqa: ANN401 - schemas check what they take from it
+def unpack(data: bytes | bytearray | memoryview) -> Any:  # noqa: ANN401 - callers validate it
     """Return the single value in ``data``. Arrays become lists, and extension types are rejected.
 
     Lengths are bounded by ``len(data)``, so a short frame cannot announce a huge array. Raises:

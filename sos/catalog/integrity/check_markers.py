@@ -15,7 +15,7 @@ from typing import Final
 # These are values of ``Popen.returncode``.
 CRASH_CODES: Final = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT})
 MARK_NAME: Final = "suspect"
-_ROTTEN_NAME: Final = "rotten"
+_CORRUPT_BODIES_NAME: Final = "rotten"
 
 
 def suspect(catalog: Path) -> None:
@@ -34,16 +34,16 @@ def clear(catalog: Path) -> None:
 
 def note_rotten_bodies(catalog: Path) -> None:
     """Record that the startup check tolerated corrupt inline bodies."""
-    _leave(catalog / _ROTTEN_NAME)
+    _leave(catalog / _CORRUPT_BODIES_NAME)
 
 
 def has_rotten_bodies(catalog: Path) -> bool:
-    return (catalog / _ROTTEN_NAME).exists()
+    return (catalog / _CORRUPT_BODIES_NAME).exists()
 
 
 def clear_rotten_bodies(catalog: Path) -> None:
     """Record that all corrupt inline bodies are repaired."""
-    _remove(catalog / _ROTTEN_NAME)
+    _remove(catalog / _CORRUPT_BODIES_NAME)
 
 
 def _leave(mark: Path) -> None:

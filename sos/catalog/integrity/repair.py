@@ -50,7 +50,7 @@ from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 
 _ROWS: Final = 10_000  # The rows per transaction, which take up to 160 MB.
-_TOLD_ROWS: Final = 200_000
+_PROGRESS_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
 # The key and record of a row that references a body.
@@ -79,7 +79,7 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
         # too.
         if not (adds_up or found or count):
             raise Corruption("records are missing or stale")
-        audit(transaction, _refuse, lambda number: _tell("checking", number))
+        audit(transaction, _refuse, lambda number: _report_progress("checking", number))
         transaction.commit()
         new.sync(True)
     sync_path(path)
@@ -95,7 +95,7 @@ def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
     while page := list(islice(rows, _ROWS)):
         transaction = begin(target, write=True)
         for number, (row_key, value) in page:
-            _tell("copying", number)
+            _report_progress("copying", number)
             if _is_damaged_body(row_key, value):
                 left_out += int.from_bytes(value[:CHECKSUM_BYTES], "big")
             elif not transaction.put(row_key, value, append=True):
@@ -183,9 +183,9 @@ def _refuse(where: str, what: str) -> None:
     raise Corruption(f"{where} {what}".strip())
 
 
-def _tell(doing: str, rows: int) -> None:
-    if rows and rows % _TOLD_ROWS == 0:
-        sys.stderr.write(f"{doing} the catalog: {rows:,} records\n")
+def _report_progress(phase: str, rows: int) -> None:
+    if rows and rows % _PROGRESS_ROWS == 0:
+        sys.stderr.write(f"{phase} the catalog: {rows:,} records\n")
 
 
 def main() -> int:
@@ -194,12 +194,12 @@ def main() -> int:
         directory, *files = map(Path, sys.argv[1:])
         with ExitStack() as stack:
             opened = [stack.enter_context(closing(open_copy(file))) for file in files]
-            mended = mend(directory, [stack.enter_context(View(begin(one), 0)) for one in opened])
+            result = mend(directory, [stack.enter_context(View(begin(one), 0)) for one in opened])
     except (Corruption, LmdbError, OSError) as error:
         sys.stdout.write(f"{error}\n")
         meaning = meaning_of(error) if isinstance(error, LmdbError) else error
         return EXIT_DAMAGE if isinstance(meaning, Corruption | FileNotFoundError) else EXIT_DISK
-    sys.stdout.write(json.dumps(mended))
+    sys.stdout.write(json.dumps(result))
     return 0
 
 

@@ -33,7 +33,7 @@ def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
         return False
     if offered[:CHECKSUM_BYTES] != rotten[:CHECKSUM_BYTES]:
         return offered[CHECKSUM_BYTES:] == rotten[CHECKSUM_BYTES:]
-    wrong = [byte for byte, sound in zip(rotten, offered, strict=True) if byte != sound]
+    wrong = [byte for byte, original in zip(rotten, offered, strict=True) if byte != original]
     return len(wrong) <= _CORRUPT_BYTES_MAX or not any(wrong)
 
 
